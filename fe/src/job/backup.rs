@@ -31,6 +31,9 @@ const SNAPSHOT_BATCH: usize = 5_000;
 pub const UPLOAD_BATCH: usize = 500;
 /// Bytes in one upload task, but for a tablet that is larger: so much is sent again when another backend takes over.
 const UPLOAD_BYTES: u64 = 32 << 30;
+/// A job that ends within so many seconds lets go of all its links then. Links take room only as their files are merged away,
+/// which is little in so short a time, and removing those of many small files slows the uploads beside it.
+const UNLINK_AFTER_S: u64 = 60;
 
 /// The repository is looked through again so long after a cancelled job was cleaned up: no upload ends later.
 const SWEEP_AFTER_MS: u64 = 10 * 60_000;
@@ -368,13 +371,7 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
         let tablets = part.tablets.iter().map(|tablet| (*tablet, 0)).collect();
         actions.push(Action::Start(Task { key, backend: Some(part.backend), tablets }));
     }
-    // What is uploaded and recorded needs no links. One part at a time: nobody waits for it.
-    let mut recorded = parts.iter().filter(|(_, part)| part.done.is_some());
-    if let Some((number, part)) = recorded.find(|(number, _)| !memory.done.contains(&Key::Unlink(**number))) {
-        let tablets = || part.tablets.iter().map(|tablet| (*tablet, 0)).collect();
-        let key = Key::Unlink(*number);
-        common::start_with(memory, facts, key, || Task { key, backend: None, tablets: tablets() }, &mut actions);
-    }
+    unlink_uploaded(parts, memory, facts, &mut actions);
     missing.retain(|_, tablets| !tablets.is_empty());
     if missing.is_empty() {
         return actions;
@@ -384,6 +381,21 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
     let wanted = missing.into_iter().map(|(backend, ids)| (backend, versioned(ids))).collect();
     start_snapshots(wanted, memory, facts, &mut actions);
     actions
+}
+
+/// What is uploaded and recorded needs no links. One part at a time: nobody waits for it.
+fn unlink_uploaded(parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) {
+    let mut recorded = parts.iter().filter(|(_, part)| part.done.is_some());
+    let Some((number, part)) = recorded.find(|(number, _)| !memory.done.contains(&Key::Unlink(**number))) else {
+        return;
+    };
+    let due = facts.deadline(UNLINK_AFTER_S);
+    if facts.now_ms < due {
+        return actions.push(Action::WakeAt(due));
+    }
+    let tablets = || part.tablets.iter().map(|tablet| (*tablet, 0)).collect();
+    let key = Key::Unlink(*number);
+    common::start_with(memory, facts, key, || Task { key, backend: None, tablets: tablets() }, actions);
 }
 
 /// After the end: tasks stop, backends let go, a cancelled job's objects leave the repository; then the record says so.

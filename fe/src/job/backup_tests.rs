@@ -168,6 +168,20 @@ fn a_lost_backend_costs_nothing_though_all_others_merged_the_version_away() {
 }
 
 #[test]
+fn links_of_uploaded_parts_go_once_a_job_takes_long() {
+    let (mut world, _, backend, waiting) = uploading();
+    let all = world.linked.len();
+    world.cut_off.insert(backend);
+    world.repository_away = true;
+    world.run_until(|world| world.linked.len() < all);
+    assert_eq!(world.now_ms - world.began_ms, UNLINK_AFTER_S * 1_000);
+    let until = world.now_ms;
+    world.run_until(|world| world.now_ms > until);
+    assert!(world.linked.iter().all(|(tablet, _)| waiting.contains(tablet)));
+    assert_eq!((world.name(), world.linked.len()), ("UPLOADING", LINKS * waiting.len()));
+}
+
+#[test]
 fn a_backend_that_alone_has_a_snapshot_is_waited_for_while_its_machine_starts() {
     for (away, over) in [(AWAIT_HOLDER_MS - 20_000, "UPLOADING"), (AWAIT_HOLDER_MS, "CANCELLED")] {
         let mut world = World::backup();
