@@ -47,6 +47,7 @@ mod sample;
 mod scan;
 mod shapes;
 mod source;
+mod stars;
 mod statement;
 mod stream;
 mod strings;

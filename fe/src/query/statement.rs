@@ -54,6 +54,10 @@ pub(super) fn parse(text: &str) -> Result<Parsed> {
 }
 
 impl Parsed {
+    pub(super) fn of(query: Box<sql::Query>) -> Parsed {
+        Parsed { statement: Statement::Statement(Box::new(sql::Statement::Query(query))) }
+    }
+
     pub(super) fn into_statement(mut self) -> Statement {
         if let Some(inner) = query_of(&mut self.statement) {
             let _ = inner.visit(&mut Wildcards);

@@ -9,7 +9,7 @@ use super::errors::from_engine;
 use super::pin::Pinned;
 use super::statement::{self, Parsed, Wanted};
 use super::wildcards::qualifiers;
-use super::{Caller, Engine, SAME_NAMES, on_deep_stack, plan_statement};
+use super::{Caller, Engine, SAME_NAMES, on_deep_stack, plan_statement, stars};
 use crate::catalog::view::View;
 use crate::error::{Error, Result, no_database};
 use crate::meta::definition::{NewText, NewTexts};
@@ -29,6 +29,8 @@ use std::sync::Arc;
 
 /// Views beneath one statement.
 const MAX_VIEWS: usize = 64;
+/// The query of a view as it is kept.
+const MAX_KEPT_BYTES: usize = 1 << 20;
 
 /// A view beneath a statement; what it reads comes before it.
 pub(super) struct Beneath {
@@ -170,9 +172,11 @@ impl Engine {
             let views = views.into_iter().map(|one| (one.database, one.view.name)).collect();
             let headings = parsed.take_headings();
             // Rights are checked on what is kept, and without a current database: it must mean the same wherever it is read.
+            let caller = Caller { database: None, ..caller };
+            let query = engine.without_stars(&caller, &query).await?;
             let mut kept = statement::parse(&query)?;
             kept.take_headings();
-            let (_, plan) = engine.plan(&Caller { database: None, ..caller }, kept).await?;
+            let (_, plan) = engine.plan(&caller, kept).await?;
             let fields = plan.schema().fields();
             let columns = fields.iter().enumerate().map(|(at, field)| {
                 let heading = headings.as_ref().and_then(|headings| headings.get(at));
@@ -181,6 +185,24 @@ impl Engine {
             Ok(Described { query, columns: columns.collect(), views })
         })
         .await
+    }
+
+    /// A query with the columns that its stars mean now.
+    async fn without_stars(&self, caller: &Caller, query: &str) -> Result<String> {
+        let mut parsed = statement::parse(query)?;
+        let mut columns = Vec::new();
+        for probe in stars::probes(&mut parsed)? {
+            // What is wrong with a probe is wrong with the whole, and is told when that is planned.
+            columns.push(self.plan(caller, probe).await.map(|(_, plan)| plan.schema().columns()).unwrap_or_default());
+        }
+        stars::spell_out(&mut parsed, columns);
+        let text = parsed.text()?;
+        if text.len() > MAX_KEPT_BYTES {
+            return Err(Error::limit(format!(
+                "with its columns for each *, a view has at most {MAX_KEPT_BYTES} bytes"
+            )));
+        }
+        Ok(text)
     }
 }
 
