@@ -72,7 +72,7 @@ pub async fn execute(context: &Context, session: &mut Session, statement: Statem
         Statement::Delete(delete) => delete::delete(context, session, *delete).await,
         Statement::Insert(insert) => insert::insert(context, session, *insert).await,
         Statement::Help(topic) => Ok(Answer::Rows(help::help(&topic))),
-        Statement::SetFrontendConfig(options) => settings::set(context, &options),
+        Statement::SetFrontendConfig { options, all } => settings::set(context, &options, all),
         Statement::NodeConfig(asked) => node_config::run(context, asked).await,
         changing => change(context, session, changing).await,
     }
@@ -124,7 +124,7 @@ async fn change(context: &Context, session: &mut Session, statement: Statement) 
         | Statement::Describe(_)
         | Statement::Query(_)
         | Statement::Help(_)
-        | Statement::SetFrontendConfig(_)
+        | Statement::SetFrontendConfig { .. }
         | Statement::NodeConfig(_)
         | Statement::Delete(_)
         | Statement::Insert(_)) => Err(Error::bug(format!("{other:?} changes nothing"))),

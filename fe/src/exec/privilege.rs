@@ -81,7 +81,7 @@ fn need<'a>(statement: &'a Statement) -> Need<'a> {
         | Statement::CancelRestore(_)
         | Statement::DropSnapshot(_)
         | Statement::CleanTrash(_)
-        | Statement::SetFrontendConfig(_)
+        | Statement::SetFrontendConfig { .. }
         | Statement::NodeConfig(_) => Need::Global(&[Admin]),
         Statement::Account(statement) => Need::Account(statement),
         Statement::Show(show) => need_of_show(show),

@@ -77,8 +77,8 @@ pub(super) fn show(context: &Context, pattern: Option<&str>) -> Result<RowSet> {
     Ok(set)
 }
 
-/// ADMIN SET FRONTEND CONFIG: all of them, or none.
-pub(super) fn set(context: &Context, wanted: &Properties) -> Result<Answer> {
+/// ADMIN SET FRONTEND CONFIG: all of them, or none. `everywhere`: the statement said ALL FRONTENDS.
+pub(super) fn set(context: &Context, wanted: &Properties, everywhere: bool) -> Result<Answer> {
     let mut wanted = wanted.clone();
     for (key, value, _, comment) in fixed() {
         match wanted.remove(key) {
@@ -102,6 +102,12 @@ pub(super) fn set(context: &Context, wanted: &Properties) -> Result<Answer> {
         return Err(Error::invalid(format!(
             "option '{own}' is of this frontend alone, the others are of the leader: set it in a statement of its own"
         )));
+    }
+    if everywhere && context.meta.view(|state| state.frontends.len() > 1) {
+        return Err(Error::not_supported(
+            "ADMIN SET ALL FRONTENDS CONFIG is not supported with several frontends: use ADMIN SET FRONTEND CONFIG, and write \
+             the value into the configuration file of each",
+        ));
     }
     options::change(&*context.config, &wanted)?;
     if wanted.contains_key("log.level") {

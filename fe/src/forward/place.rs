@@ -24,7 +24,7 @@ pub(super) fn of(statement: &Statement) -> Place {
     match statement {
         Statement::Set(_) | Statement::Transaction | Statement::UnlockTables | Statement::Help(_) => Place::Here,
         Statement::Kill { .. } => Place::Connections,
-        Statement::SetFrontendConfig(options) if are_own(options) => Place::Here,
+        Statement::SetFrontendConfig { options, .. } if are_own(options) => Place::Here,
         // What names no table needs no catalog: drivers ask for variables before anything else.
         Statement::Query(sql) if !sql.to_ascii_uppercase().contains("FROM") => Place::Here,
         Statement::Use(_)

@@ -16,12 +16,13 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat_all(&["ADMIN", "SHOW", "REPLICA"]) {
         return show_more::replicas(cursor);
     }
-    if cursor.eat_all(&["ADMIN", "SET", "FRONTEND", "CONFIG"]) {
+    let all = cursor.eat_all(&["ADMIN", "SET", "ALL", "FRONTENDS", "CONFIG"]);
+    if all || cursor.eat_all(&["ADMIN", "SET", "FRONTEND", "CONFIG"]) {
         let properties = cursor.properties()?;
         if properties.is_empty() {
             return Err(cursor.expected("an option"));
         }
-        return Ok(Statement::SetFrontendConfig(properties));
+        return Ok(Statement::SetFrontendConfig { options: properties, all });
     }
     if cursor.eat_all(&["ADMIN", "CLEAN", "TRASH"]) {
         if !cursor.eat("ON") {

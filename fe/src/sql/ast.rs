@@ -2,6 +2,7 @@
 
 use super::define_ast::{Define, ShowMore};
 use crate::account::{AccountName, Grantee, NewPassword, Privilege};
+use coffer_stdx::{Error, Result};
 use coffer_table::{Column, Model, Predicate};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +78,12 @@ pub enum Statement {
     /// Users, roles, and what they hold.
     Account(AccountStatement),
     /// ADMIN SET FRONTEND CONFIG ("key" = "value").
-    SetFrontendConfig(Properties),
+    SetFrontendConfig {
+        /// Keys and values.
+        options: Properties,
+        /// ALL FRONTENDS.
+        all: bool,
+    },
     /// ADMIN SHOW and SET BACKEND or BROKER CONFIG.
     NodeConfig(NodeConfig),
     /// ADMIN CLEAN TRASH [ON (...)]: backends by address or id; none: all.
@@ -434,6 +440,16 @@ pub struct TableRef {
     pub partitions: Vec<String>,
     /// Only in RESTORE.
     pub alias: Option<String>,
+}
+
+impl TableRef {
+    /// For one that names a view: Invalid when it names partitions too.
+    pub fn check_as_view(&self) -> Result<()> {
+        if self.partitions.is_empty() {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("'{}' is a view: it has no partitions", self.table)))
+    }
 }
 
 /// ON (...) or EXCLUDE (...) or neither.

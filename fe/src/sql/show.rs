@@ -112,6 +112,7 @@ fn jobs(cursor: &mut Cursor<'_>) -> Result<Option<Show>> {
     } else if cursor.is("RESTORE") || (cursor.is("BRIEF") && cursor.is_nth(1, "RESTORE")) {
         let brief = cursor.eat("BRIEF");
         cursor.need("RESTORE")?;
+        let brief = brief || cursor.eat("BRIEF");
         let database = cursor.optional_from("a database name")?;
         Show::Restore { database, brief, filter: label_filter(cursor, "Label", RESTORE_WHERE)? }
     } else if cursor.eat("SNAPSHOT") {

@@ -183,7 +183,14 @@ fn help_and_settings() {
         ("help  create   repository", help("create repository")),
         ("admin clean trash", Statement::CleanTrash(vec![])),
         ("admin clean trash on ('a:1', '7')", Statement::CleanTrash(vec!["a:1".to_owned(), "7".to_owned()])),
-        ("admin set frontend config ('a' = 'b')", Statement::SetFrontendConfig(properties(&[("a", "b")]))),
+        (
+            "admin set frontend config ('a' = 'b')",
+            Statement::SetFrontendConfig { options: properties(&[("a", "b")]), all: false },
+        ),
+        (
+            "admin set all frontends config ('a' = 'b')",
+            Statement::SetFrontendConfig { options: properties(&[("a", "b")]), all: true },
+        ),
     ]);
     let node = |brokers, addresses: &[&str], set: &[(&str, &str)], like: Option<&str>| {
         let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();

@@ -139,6 +139,7 @@ fn backups_and_restores() {
             "show backup in d where SnapshotName like 'x%'",
             Show::Backup { database: database(), filter: only("SnapshotName", Like, "x%") },
         ),
+        ("show restore brief in d", Show::Restore { database: database(), brief: true, filter: RowFilter::default() }),
         ("show restore", Show::Restore { database: None, brief: false, filter: RowFilter::default() }),
         (
             "SHOW BRIEF RESTORE FROM d WHERE LABEL = 'x'",
