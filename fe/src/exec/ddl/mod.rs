@@ -33,6 +33,7 @@ use crate::limits;
 use crate::meta::command::{Command, NewPartition, NewTable, Placement};
 use crate::meta::definition::Definition;
 use crate::meta::state::State;
+use crate::meta::view::JobKind;
 use crate::raft::ahead;
 use crate::sql::ast::{CreateTable, ObjectName, Properties};
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
@@ -77,8 +78,9 @@ pub async fn drop_database(
         let error = error::database_not_there(name);
         return if if_exists { Ok(noted(&error)) } else { Err(error) };
     };
+    let mut done = Done::default();
     let command = if force {
-        stop_job(context, db).await?;
+        done.warnings.extend(end_job(context, db).await?);
         Command::DropDatabase { db }
     } else {
         settled(context, (db, None), None).await;
@@ -88,15 +90,28 @@ pub async fn drop_database(
     if session.database.as_deref() == Some(name) {
         session.database = None;
     }
-    Ok(Answer::ok())
+    Ok(Answer::Done(done))
 }
 
-/// What runs in a database that is dropped by force ends with it.
-async fn stop_job(context: &Context, db: DbId) -> Result<()> {
-    let Some(job) = context.meta.view(|state| state.running_job(db)) else { return Ok(()) };
+/// A restore into a database that is dropped by force ends with it; a warning says so. A backup may be all that is to remain of
+/// the data: it gets a moment to finish, and one that runs on keeps the database from being dropped.
+async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
+    let Some(job) = context.meta.view(|state| state.running_job(db)) else { return Ok(None) };
+    if job.kind == JobKind::Backup {
+        wait_briefly(context, |state| state.running_job(db).is_none()).await;
+        let failure = context.meta.view(|state| state.backups.get(&job.id)?.error.clone());
+        return failure.map_or(Ok(None), |JobError { message, .. }| {
+            Err(Error::conflict(format!(
+                "the database is not dropped, as its backup with label {} failed just now: {message}. Repeat the statement to \
+                 drop it without that backup",
+                job.label
+            )))
+        });
+    }
     let message = "its database was dropped".to_owned();
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message };
-    ahead(context.meta.propose(Command::CancelJob { job: job.id, error, now_ms: now_ms() })).await.map(|_| ())
+    ahead(context.meta.propose(Command::CancelJob { job: job.id, error, now_ms: now_ms() })).await?;
+    Ok(Some(format!("restore job {} with label {} is cancelled", job.id, job.label)))
 }
 
 /// CREATE TABLE.
@@ -407,7 +422,6 @@ pub(in crate::exec) async fn settled(
     (db, table): (DbId, Option<TableId>),
     partition: Option<PartitionId>,
 ) {
-    const WAIT: Duration = Duration::from_secs(10);
     let is_settled = |state: &State| {
         let Some(database) = state.databases.get(&db) else { return true };
         let tables = database.tables.values().filter(|one| table.is_none_or(|table| one.id == table));
@@ -416,11 +430,17 @@ pub(in crate::exec) async fn settled(
             partition.is_some_and(|partition| partition != one.id) || one.committed_version <= one.visible_version
         })
     };
+    wait_briefly(context, is_settled).await;
+}
+
+/// Until the state is as wanted, or for as long as a statement may keep its client waiting.
+async fn wait_briefly(context: &Context, is_wanted: impl Fn(&State) -> bool) {
+    const WAIT: Duration = Duration::from_secs(10);
     let mut applied = context.meta.applied();
     let waiting = async {
         loop {
             applied.borrow_and_update();
-            if context.meta.view(is_settled) || applied.changed().await.is_err() {
+            if context.meta.view(&is_wanted) || applied.changed().await.is_err() {
                 return;
             }
         }
