@@ -3,7 +3,7 @@
 //! The info goes first, so that a crash in the middle never leaves a snapshot that looks complete; then packs; then the
 //! parts and the meta. Repeating it is harmless. Objects of other jobs are never touched: packs lie in a folder of the
 //! job's own, and of the parts and metas under a label and second, which two clusters may use at once, only those that are
-//! this job's go: a part names its packs, a meta is named by its content.
+//! this job's go: a part names its packs, and a meta their prefix.
 
 use crate::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::meta::SnapshotMeta;
@@ -53,7 +53,9 @@ impl Repository {
             };
             if ours { self.delete_object(snapshot, &object.name()).await } else { Ok(()) }
         });
-        removed.buffer_unordered(PARTS_AT_ONCE).try_collect().await
+        removed.buffer_unordered(PARTS_AT_ONCE).try_collect::<()>().await?;
+        // What is not mounted looks removed.
+        self.check_there().await
     }
 
     /// Whether a manifest part names packs of this job; one without any file, whether it has its tablets.

@@ -23,6 +23,9 @@ pub struct SnapshotMeta {
     /// In name order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<ViewMeta>,
+    /// That of the job, as in the info, so that no two jobs write the same object. Empty in those of earlier builds.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub pack_prefix: String,
 }
 
 /// A view: a query under a name.

@@ -7,12 +7,16 @@
 //! found again, as the parts are removed after the packs. Nothing of another snapshot is ever removed: packs that another
 //! info or its manifests name stay, and when one that might be restored cannot be read, nothing is removed at all. What
 //! somebody else removes at the same time is taken for removed.
+//!
+//! Another cluster may be backing up under the same label and second. Its parts name its own packs and its meta their prefix: they
+//! are left to it.
 
-use crate::FORMAT_VERSION;
 use crate::checksum::Checksum;
 use crate::info::{SnapshotInfo, parse_json, to_json_within};
 use crate::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
+use crate::meta::{MAX_META_BYTES, SnapshotMeta};
 use crate::repository::Repository;
+use crate::{FORMAT_VERSION, SNAPSHOT_VERSION};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, from_bytes, read_all};
@@ -43,6 +47,9 @@ struct Note {
     timestamp: String,
     /// Of the jobs that wrote the snapshot; one, unless two clusters were at it.
     pack_prefixes: Vec<String>,
+    /// Objects of the snapshot that name no pack below these.
+    #[serde(default)]
+    objects: BTreeSet<String>,
 }
 
 /// What is to be removed.
@@ -52,6 +59,8 @@ struct Plan {
     infos: Vec<SnapshotObject>,
     others: Vec<SnapshotObject>,
     note: Option<SnapshotObject>,
+    /// Names of `others` that only the info or the note shows to belong to the snapshot.
+    named: BTreeSet<String>,
     /// Jobs whose packs all belong to the snapshot.
     own: BTreeSet<PackPrefix>,
     /// Packs of other jobs that it names.
@@ -77,6 +86,8 @@ impl Repository {
         let parts = plan.others.iter().map(|object| self.layout.snapshot_object(snapshot.label(), &object.name()));
         self.delete_all(parts.collect()).await?;
         self.delete_all(vec![self.layout.snapshot_object(snapshot.label(), &note.name())]).await?;
+        // What is not mounted looks removed.
+        self.check_there().await?;
         Ok(Removed { shared_packs: plan.shared.len() })
     }
 
@@ -95,7 +106,10 @@ impl Repository {
         check_droppable(snapshot, &plan, now_ms)?;
         for object in &plan.infos {
             match self.read_info_object(snapshot, object).await {
-                Ok(info) => drop(plan.own.insert(info.pack_prefix.parse()?)),
+                Ok(info) => {
+                    plan.own.insert(info.pack_prefix.parse()?);
+                    plan.named.extend(info.manifests.into_iter().map(|part| part.name).chain([info.meta.name]));
+                }
                 // A damaged info cannot be restored, but it can be dropped: its parts say which packs it had.
                 Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {}
                 Err(error) => return Err(error),
@@ -106,6 +120,7 @@ impl Repository {
             match read_all(&*self.store, &path, MAX_NOTE_BYTES).await {
                 Ok(bytes) => {
                     let note: Note = parse_json(&bytes, &path, FORMAT_VERSION)?;
+                    plan.named.extend(note.objects);
                     for prefix in &note.pack_prefixes {
                         plan.own.insert(prefix.parse()?);
                     }
@@ -114,23 +129,52 @@ impl Repository {
                 Err(error) => return Err(error).context(|| format!("read '{path}'")),
             }
         }
-        let names: Vec<String> =
-            plan.others.iter().filter(|object| is_part(object)).map(SnapshotObject::name).collect();
-        let mut packs = BTreeSet::new();
-        for name in &names {
-            match self.packs_of_part(snapshot, name, None).await {
-                Ok(found) => packs.extend(found),
-                // What a damaged part named is found below the prefix of its job.
-                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        if plan.own.is_empty() {
-            // The info was damaged, or never written: a job writes its packs under one prefix.
-            plan.own = packs.iter().map(PackId::prefix).collect();
-        }
-        plan.foreign = packs.into_iter().filter(|pack| !plan.own.contains(&pack.prefix())).collect();
+        self.find_own(snapshot, &mut plan).await?;
         Ok(plan)
+    }
+
+    /// Leave parts and metas of other jobs out of the plan, and add the packs that the rest names.
+    async fn find_own(&self, snapshot: &SnapshotId, plan: &mut Plan) -> Result<()> {
+        // The info was damaged, or never written.
+        let takes_all = plan.own.is_empty();
+        for object in std::mem::take(&mut plan.others) {
+            let name = object.name();
+            let is_named = plan.named.remove(&name) || takes_all;
+            let told = match is_part(&object) {
+                true => self.packs_of_part(snapshot, &name, None).await.map(|packs| (packs, is_named)),
+                false if is_named => Ok((BTreeSet::new(), true)),
+                false => self.is_meta_of(snapshot, &name, &plan.own).await.map(|is_own| (BTreeSet::new(), is_own)),
+            };
+            let (packs, is_own) = match told {
+                // What a damaged part named is found below the prefix of its job.
+                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
+                    (BTreeSet::new(), true)
+                }
+                told => told?,
+            };
+            if takes_all {
+                plan.own.extend(packs.iter().map(PackId::prefix));
+            }
+            let (own, foreign): (Vec<PackId>, _) =
+                packs.into_iter().partition(|pack| plan.own.contains(&pack.prefix()));
+            if own.is_empty() {
+                if !is_own {
+                    continue;
+                }
+                plan.named.insert(name);
+            }
+            plan.foreign.extend(foreign);
+            plan.others.push(object);
+        }
+        Ok(())
+    }
+
+    /// Whether a meta is of one of these jobs, or does not say of which.
+    async fn is_meta_of(&self, snapshot: &SnapshotId, name: &str, jobs: &BTreeSet<PackPrefix>) -> Result<bool> {
+        let path = self.layout.snapshot_object(snapshot.label(), name);
+        let bytes = read_all(&*self.store, &path, MAX_META_BYTES).await.context(|| format!("read '{path}'"))?;
+        let meta: SnapshotMeta = parse_json(&bytes, &path, SNAPSHOT_VERSION)?;
+        Ok(meta.pack_prefix.parse().ok().is_none_or(|prefix| jobs.contains(&prefix)))
     }
 
     /// What other snapshots name of the packs in question.
@@ -243,6 +287,7 @@ impl Repository {
             label: snapshot.label().to_owned(),
             timestamp: snapshot.timestamp().to_owned(),
             pack_prefixes: plan.own.iter().map(PackPrefix::to_string).collect(),
+            objects: plan.named.clone(),
         };
         let bytes = to_json_within(&note, MAX_NOTE_BYTES, "the note of a removal")?;
         let (timestamp, checksum) = (snapshot.timestamp().to_owned(), Checksum::of(&bytes));

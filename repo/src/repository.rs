@@ -84,16 +84,20 @@ impl Repository {
     /// system may only be unmounted.
     pub async fn reopen(store: Arc<dyn Store>, name: &str) -> Result<Repository> {
         Repository::open(store, name).await.map_err(|error| match error.kind() {
-            ErrorKind::NotFound => {
-                Error::unavailable(format!("{error}; it was there when the job began: is it mounted?"))
-            }
+            ErrorKind::NotFound => Error::unavailable(format!("{error}; it was there before: is it mounted?")),
             _ => error,
         })
     }
 
     /// Fail as [`Repository::reopen`] would now.
     pub async fn check_there(&self) -> Result<()> {
-        Repository::reopen(Arc::clone(&self.store), &self.info.name).await.map(drop)
+        match self.store.stat(&self.layout.repo_info()).await {
+            // Reading tries other brokers, and S3 says more about a refusal then.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => {
+                Repository::reopen(Arc::clone(&self.store), &self.info.name).await.map(drop)
+            }
+            looked => looked.map(drop),
+        }
     }
 
     /// What `__repo_info` says.

@@ -73,23 +73,29 @@ impl Repository {
     /// has the label already; when that is this very job's (its first try, before a crash), it counts as done.
     ///
     /// Two clusters may commit one label at the same moment: each looks again after it wrote, and takes its info back
-    /// when it sees another. As everybody writes before looking, at most one stays.
+    /// when it sees another. As everybody writes before looking, at most one stays. The same look shows what was
+    /// unmounted or removed meanwhile. Both are `Unavailable`: the next try tells whether it is for good.
     pub async fn write_info(&self, info: &SnapshotInfo) -> Result<String> {
         let snapshot = SnapshotId::new(&info.label, &info.timestamp)?;
         let bytes = info.encode()?;
         let object = object(&snapshot, ObjectKind::Info, &bytes);
         let before = self.folder(&info.label).await?;
-        if let Some(ours) = self.committed(&snapshot, info, &before).await? {
+        let committed = self.committed(&snapshot, info, &before).await?;
+        check_complete(info, &before)?;
+        if let Some(ours) = committed {
             return Ok(ours);
         }
-        check_complete(info, &before)?;
         let length = bytes.len() as u64;
         self.put_object(&snapshot, &object, from_bytes(bytes), length).await?;
         let after = self.folder(&info.label).await?;
-        if after.iter().any(|(other, _)| other.kind == ObjectKind::Info && *other != object) {
+        let infos = after.iter().map(|(other, _)| other).filter(|other| other.kind == ObjectKind::Info);
+        if !infos.eq([&object]) || check_complete(info, &after).is_err() {
             let path = self.layout.snapshot_object(&info.label, &object.name());
             self.store.delete(&path, false).await.context(|| format!("withdraw '{path}'"))?;
-            return Err(taken(info));
+            return Err(Error::unavailable(format!(
+                "snapshot {snapshot} was not found alone and whole after it was completed: another cluster writes this label, or \
+                 the repository was unmounted"
+            )));
         }
         Ok(object.name())
     }
@@ -125,7 +131,15 @@ impl Repository {
     /// Put an object whose body tells in `failure` why it ended early. The error says which side failed: where the bytes
     /// came from, whose kind it keeps, or the storage.
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions, failure: &Failure) -> Result<()> {
+        // Without its file system a mount point takes the bytes and hides them later, or refuses them as if for good.
+        self.check_there().await.context(|| format!("write '{path}'"))?;
         let put = self.store.put(path, body, options).await;
+        if put.as_ref().is_err_and(|error| !error.kind().is_transient())
+            && let Err(away) = self.check_there().await
+            && away.kind().is_transient()
+        {
+            return Err(away).context(|| format!("write '{path}'"));
+        }
         match failure.get() {
             // The store may have wrapped it; the cause is what people need.
             Some(cause) => Err(cause).context(|| format!("read the bytes for '{path}'")),

@@ -4,7 +4,7 @@
 
 mod sample;
 
-use coffer_repo::{PackId, PackPrefix, Repository, SnapshotId, SnapshotInfo, SnapshotStatus};
+use coffer_repo::{PackId, PackPrefix, Repository, SnapshotId, SnapshotInfo, SnapshotMeta, SnapshotStatus};
 use coffer_stdx::{Error, ErrorKind};
 use coffer_store::faulty::Faulty;
 use coffer_store::memory::MemoryStore;
@@ -232,4 +232,29 @@ async fn what_a_running_backup_wrote_is_left_alone_until_no_job_can_run_any_more
     assert_eq!(repository.snapshots().await.unwrap()[0].status, SnapshotStatus::Incomplete);
     remove(&repository, &sample::id()).await.unwrap();
     assert_eq!(paths(&*store).await, [REPO_INFO]);
+}
+
+#[tokio::test]
+async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
+    for dies in [false, true] {
+        let (store, repository) = empty().await;
+        let dir = tempfile::tempdir().unwrap();
+        let pack = PackId::random(PackPrefix::random(), 0);
+        let meta = SnapshotMeta { pack_prefix: pack.prefix().to_string(), ..sample::meta() };
+        let theirs = sample::write_with(&repository, dir.path(), pack, (&meta, &[])).await;
+        let before = paths(&*store).await;
+        // A try that the info does not name goes too.
+        sample::write_all_but_info(&repository, dir.path(), PackId::random(sample::pack_id().prefix(), 1)).await;
+        complete(&repository).await;
+        if dies {
+            let dying = Faulty::new(Arc::clone(&store), |call| {
+                call.path.contains("/packs").then(|| Error::unavailable("killed"))
+            });
+            remove(&Repository::open(Arc::new(dying), "r").await.unwrap(), &sample::id()).await.unwrap_err();
+        }
+        remove(&repository, &sample::id()).await.unwrap();
+        assert_eq!(paths(&*store).await, before);
+        repository.write_info(&theirs).await.unwrap();
+        sample::check_with(&repository, (&meta, &[])).await.unwrap();
+    }
 }

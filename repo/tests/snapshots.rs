@@ -212,6 +212,8 @@ async fn of_two_clusters_that_commit_one_label_at_once_at_most_one_stays() {
         None
     });
     let racing = Repository::open(Arc::new(faulty), "r").await.unwrap();
+    // The other may withdraw as well: only the next try tells.
+    assert_eq!(racing.write_info(&mine).await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_eq!(racing.write_info(&mine).await.unwrap_err().kind(), ErrorKind::AlreadyExists);
     let listed = repository.snapshots().await.unwrap();
     assert_eq!((listed.len(), listed[0].status), (1, SnapshotStatus::Complete));

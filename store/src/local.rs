@@ -94,13 +94,17 @@ fn resolve(location: &Path, access: &LocalAccess) -> Result<(PathBuf, PathBuf)> 
         )));
     }
     let real = real_path(location).context(|| format!("look at {shown}"))?;
-    let mut missing = Vec::new();
+    let (mut missing, mut gone) = (Vec::new(), None);
     for root in &access.roots {
         match fs::canonicalize(root) {
             Ok(root) if real.starts_with(&root) => return Ok((root, real)),
             Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound && location.starts_with(root) => gone = Some(root),
             Err(error) => missing.push(format!("{}: {error}", root.display())),
         }
+    }
+    if let Some(root) = gone {
+        return Err(dirs::not_mounted(root));
     }
     let roots: Vec<String> = access.roots.iter().map(|root| root.display().to_string()).collect();
     let roots = roots.join(", ");
@@ -294,6 +298,8 @@ mod tests {
             }
             assert!(error.message().contains(says), "{error}");
         }
+        let unmounted = resolve(&root.join("gone/a"), &access(&root.join("gone"))).unwrap_err();
+        assert!(unmounted.kind().is_transient() && unmounted.message().contains("is it mounted"), "{unmounted}");
         for location in ["relative", "/a/../b"] {
             assert_eq!(resolve(Path::new(location), &access(&root)).unwrap_err().kind(), ErrorKind::Invalid);
         }

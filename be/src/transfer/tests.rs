@@ -17,6 +17,7 @@ use coffer_store::{LocalAccess, Store};
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
@@ -504,11 +505,11 @@ async fn an_upload_is_not_done_when_something_went_after_it_was_stored() {
         let backend = Backend::new().await;
         backend.load_three();
         backend.make(&ALL).await;
-        // It is seen once.
-        let seen = std::sync::Mutex::new(HashSet::new());
+        // It goes once the last object was seen to be stored.
+        let stored = AtomicBool::new(false);
         let faulty = Faulty::new(backend.store(), move |call| {
-            let is_look = call.operation != "put" && call.path.contains(kind);
-            (is_look && !seen.lock().unwrap().insert(call.path.to_owned())).then(|| Error::not_found("gone"))
+            let is_last = call.operation == "stat" && call.path.contains("__manifest_");
+            (stored.fetch_or(is_last, Ordering::SeqCst) && call.path.contains(kind)).then(|| Error::not_found("gone"))
         });
         let repository = Repository::open(Arc::new(faulty), NAME).await.unwrap();
         let error = upload::upload(&backend.ctx, repository, backend.upload_work(&[10, 11, 12])).await.unwrap_err();

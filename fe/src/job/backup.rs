@@ -51,7 +51,7 @@ pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let committing = matches!(job.state, BackupState::UploadInfo { .. }) && !memory.has_failed(Key::Info);
     if late && !committing {
         let text = format!("backup job with label {} did not end within {} s", job.label, job.timeout_s);
-        return common::cancel(job.id, &Error::timeout(text), facts.now_ms);
+        return common::cancel(job.id, &common::too_late(text, memory), facts.now_ms);
     }
     if let Some(error) = &memory.fatal {
         return common::cancel(job.id, error, facts.now_ms);

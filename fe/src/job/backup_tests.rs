@@ -305,6 +305,25 @@ fn the_timeout_and_a_cancel_end_the_job_in_every_state() {
 }
 
 #[test]
+fn a_timeout_tells_what_held_the_job_up() {
+    let (mut world, number, backend, _) = uploading();
+    let key = Key::Upload(number);
+    world.cut_off.insert(backend);
+    world.run_until(|world| world.memory.has_failed(key));
+    let error = world.memory.tasks[&key].error.clone().unwrap();
+    world.now_ms += 86_400_000;
+    world.run();
+    assert!(world.cause().unwrap().ends_with(error.message()), "{:?}", world.cause());
+}
+
+#[test]
+fn two_jobs_over_the_same_tables_share_no_meta() {
+    let world = World::backup();
+    let twin = BackupJob { pack_prefix: "f".repeat(16), ..job(&world).clone() };
+    assert_ne!(crate::job::snapshot::meta(&twin), crate::job::snapshot::meta(job(&world)));
+}
+
+#[test]
 fn a_leader_whose_clock_is_ahead_ends_no_job() {
     let mut world = World::backup();
     world.run_until(|world| world.name() == "UPLOADING");

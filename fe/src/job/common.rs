@@ -37,6 +37,15 @@ pub(super) fn cancel(job: JobId, error: &Error, now_ms: u64) -> Vec<Action> {
     vec![Action::Propose(Command::CancelJob { job, error, now_ms })]
 }
 
+/// The timeout of a job, with what held it up: TaskErrMsg ends with the job.
+pub(super) fn too_late(text: String, memory: &Memory) -> Error {
+    let last = memory.tasks.values().filter(|task| task.error.is_some()).max_by_key(|task| task.retry_at);
+    match last.and_then(|task| task.error.as_ref()) {
+        Some(error) => Error::timeout(format!("{text}; the last error of a task was: {error}")),
+        None => Error::timeout(text),
+    }
+}
+
 /// Start a task if it may start, or say when.
 pub(super) fn start(memory: &Memory, facts: &Facts, task: Task, actions: &mut Vec<Action>) {
     start_with(memory, facts, task.key, || task, actions);

@@ -23,7 +23,6 @@ pub use super::placement::{Part, parts};
 use crate::catalog::job::{RestoreJob, RestoreState};
 use crate::meta::command::{Command, RestoreStep};
 use coffer_proto::ids::BackendId;
-use coffer_stdx::Error;
 use std::collections::BTreeMap;
 
 /// So long the switch waits for loads into what it takes away, as DROP does. One that takes longer lacks backends, which may be why
@@ -43,7 +42,7 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let deadline = facts.deadline(job.timeout_s);
     if facts.now_ms >= deadline {
         let text = format!("restore job with label: {} did not end within {} s", job.label, job.timeout_s);
-        return common::cancel(job.id, &Error::timeout(text), facts.now_ms);
+        return common::cancel(job.id, &common::too_late(text, memory), facts.now_ms);
     }
     if let Some(error) = &memory.fatal {
         return common::cancel(job.id, error, facts.now_ms);

@@ -5,6 +5,7 @@ use super::super::facts::{GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
 use super::super::placement::SCHEMA_BYTES;
 use super::*;
 use coffer_proto::ids::TabletId;
+use coffer_stdx::Error;
 use std::collections::BTreeSet;
 
 const STATES: [&str; 7] = ["PENDING", "SNAPSHOTING", "DOWNLOAD", "DOWNLOADING", "COMMIT", "COMMITTING", "FINISHED"];

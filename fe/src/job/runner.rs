@@ -20,7 +20,7 @@ use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
 use coffer_repo::{PackPrefix, Repository, SnapshotId};
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::LocalAccess;
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
@@ -295,7 +295,12 @@ impl Runner {
             None => repository.write_meta(&id, &content).await?,
         };
         let cluster = self.meta.view(|state| state.cluster_id.clone());
-        repository.write_info(&snapshot::info(&job, manifests, meta, cluster)).await.map(drop)
+        let written = repository.write_info(&snapshot::info(&job, manifests, meta, cluster)).await;
+        if written.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
+            // Should it be the meta that lacks, the next try finds it.
+            repository.write_meta(&id, &content).await?;
+        }
+        written.map(drop)
     }
 
     async fn remove_leftovers(&self, job: JobId) -> Result<()> {

@@ -14,7 +14,12 @@ use coffer_stdx::Result;
 pub fn meta(job: &BackupJob) -> SnapshotMeta {
     let mut views: Vec<ViewMeta> = job.views.iter().map(view_meta).collect();
     views.sort_by(|left, right| left.name.cmp(&right.name));
-    SnapshotMeta { format: version(job), tables: by_name(job).into_iter().map(table_meta).collect(), views }
+    SnapshotMeta {
+        format: version(job),
+        tables: by_name(job).into_iter().map(table_meta).collect(),
+        views,
+        pack_prefix: job.pack_prefix.clone(),
+    }
 }
 
 /// Refuse a backup whose description no restore would read, before any of it is made.

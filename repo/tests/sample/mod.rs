@@ -75,7 +75,7 @@ pub(crate) fn meta() -> SnapshotMeta {
             partition(21, "p2", bound(170_000_000_000_000_000_000_000_000_000_000_000_000), vec![Bound::Max], &[103]),
         ],
     };
-    SnapshotMeta { format: 1, tables: vec![table], views: Vec::new() }
+    SnapshotMeta { format: 1, tables: vec![table], views: Vec::new(), pack_prefix: String::new() }
 }
 
 /// The pack of the sample; its id is fixed.

@@ -45,6 +45,11 @@ fn remove_left(entry: &DirEntry) -> bool {
     true
 }
 
+/// A root that is not there may come back.
+pub(super) fn not_mounted(root: &Path) -> Error {
+    Error::unavailable(format!("directory {} of local_roots is gone; is it mounted?", root.display()))
+}
+
 /// The directories below one location.
 #[derive(Debug)]
 pub(super) struct Dirs {
@@ -69,7 +74,7 @@ impl Dirs {
         if self.base.is_dir() {
             return Ok(());
         }
-        Err(Error::unavailable(format!("directory {} of local_roots is gone; is it mounted?", self.base.display())))
+        Err(not_mounted(&self.base))
     }
 
     /// Do something with a file whose directory must exist, and make sure that it does, durably.

@@ -50,5 +50,10 @@ pub(crate) fn planned(database: &Database, places: &mut Places) -> Vec<RestoreTa
 /// Tables `a`, without partitions, and `b` with `p1` and `p2`.
 pub(crate) fn meta() -> SnapshotMeta {
     let tables = [table("a", &["a"]), table("b", &["p1", "p2"])];
-    SnapshotMeta { format: FORMAT_VERSION, tables: tables.iter().map(table_meta).collect(), views: Vec::new() }
+    SnapshotMeta {
+        format: FORMAT_VERSION,
+        tables: tables.iter().map(table_meta).collect(),
+        views: Vec::new(),
+        pack_prefix: String::new(),
+    }
 }
