@@ -1,6 +1,7 @@
 //! The keys of a partition: a range `[lower, upper)`, one bound per partition column, compared left to right; or a list.
 
 use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
 
 /// A value of a partition column, in an order that matches SQL's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -64,6 +65,12 @@ impl KeyRange {
     /// Whether a key lies inside.
     pub fn contains(&self, key: &[Bound]) -> bool {
         self.lower.as_slice() <= key && key < self.upper.as_slice()
+    }
+
+    /// Whether both hold the same keys, in whichever order a list names them.
+    pub fn has_keys_of(&self, other: &KeyRange) -> bool {
+        let [ours, theirs] = [self, other].map(|range| range.list.iter().collect::<HashSet<_>>());
+        self.lower == other.lower && self.upper == other.upper && ours == theirs
     }
 
     /// Whether two ranges share a key.

@@ -187,6 +187,10 @@ async fn views_are_read_and_shown_and_follow_their_database() -> Outcome {
     let restore = |what: &str, more: &str| {
         format!("RESTORE SNAPSHOT {what} PROPERTIES (\"backup_timestamp\" = \"{timestamp}\"{more})")
     };
+    let but = "EXCLUDE (v PARTITION (p))";
+    for statement in [format!("BACKUP SNAPSHOT d.x TO r {but}"), restore(&format!("e.s FROM r {but}"), "")] {
+        assert!(sql.error(&statement).await?.message.contains("'v' is a view: it has no partitions"));
+    }
     sql.run(&restore("e.s FROM r", "")).await?;
     sql.job_finished("SHOW RESTORE FROM e").await?;
     sql.run("DROP TABLE d.t").await?;
@@ -434,5 +438,36 @@ async fn what_only_other_systems_use_is_kept_told_and_carried() -> Outcome {
     sql.run("DROP TABLE t FORCE").await?;
     sql.run(&shown).await?;
     assert_eq!(column(&mut sql, "SHOW CREATE TABLE t", "Create Table").await?, shown);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_star_in_a_view_means_the_columns_it_was_made_with() -> Outcome {
+    let (_cluster, mut sql) = cluster(1).await?;
+    for (name, columns) in [("t", "a INT, B INT"), ("u", "x INT, `order` INT")] {
+        sql.run(&format!("CREATE TABLE {name} (k INT, {columns}) DUPLICATE KEY(k) DISTRIBUTED BY HASH(k) BUCKETS 1"))
+            .await?;
+        sql.run(&format!("INSERT INTO {name} VALUES (1, 2, 3)")).await?;
+    }
+    let views = [
+        ("SELECT * FROM t ORDER BY 2 LIMIT 5", "1 2 3"),
+        ("SELECT * FROM v0", "1 2 3"),
+        ("SELECT * FROM t JOIN u USING (k)", "1 2 3 2 3"),
+        ("SELECT * FROM t PARTITION (t) NATURAL JOIN internal.d.u", "1 2 3 2 3"),
+        ("SELECT t.*, o.x FROM t, u o WHERE EXISTS (SELECT * FROM u WHERE u.k = t.k)", "1 2 3 2"),
+        ("SELECT * FROM (SELECT * FROM u UNION SELECT * FROM t) q", "1 2 3"),
+        ("WITH c AS (SELECT * FROM t), e (p, q, r) AS (SELECT * FROM c) SELECT * FROM e", "1 2 3"),
+    ];
+    for (at, (query, _)) in views.iter().enumerate() {
+        sql.run(&format!("CREATE VIEW v{at} AS {query}")).await?;
+    }
+    sql.run("CREATE VIEW total (n) AS SELECT * FROM (SELECT sum(a) FROM t) q").await?;
+    sql.run("ALTER TABLE t MODIFY COLUMN B INT AFTER k").await?;
+    sql.run("ALTER TABLE t ADD COLUMN c INT").await?;
+    sql.run("ALTER DATABASE d RENAME e").await?;
+    for (at, (query, row)) in views.iter().enumerate() {
+        assert_eq!(sql.table(&format!("SELECT * FROM e.v{at}")).await?.concat().join(" "), *row, "{query}");
+    }
+    assert_eq!(sql.table("SELECT n FROM e.total").await?, [["2"]]);
     Ok(())
 }

@@ -108,6 +108,7 @@ async fn statements_meet_jobs_that_run() -> Outcome {
     sql.run("DROP TABLE d.v").await?;
     for (refused, text) in [
         ("DROP DATABASE d", "is in use by job"),
+        ("DROP DATABASE d FORCE", "is in use by job"),
         ("DROP REPOSITORY r", "Backup or restore job is running on this repository. Can not drop it"),
     ] {
         let error = sql.error(refused).await?;
@@ -140,6 +141,16 @@ async fn statements_meet_jobs_that_run() -> Outcome {
     assert_eq!((fingerprint(&mut sql, "d.t").await?, keys(&mut sql, "d.u2").await?), (before, "1 2".to_owned()));
     let tables = sql.table("SHOW TABLES FROM d").await?.concat();
     assert_eq!(tables, ["other", "t", "u2", "w"]);
+
+    // Another name would not save a table from being cleaned away.
+    frozen.pause()?;
+    let cleaning = format!("'backup_timestamp' = '{timestamp}', 'clean_tables' = 'true'");
+    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t) PROPERTIES ({cleaning})")).await?;
+    assert!(sql.error("ALTER TABLE d.w RENAME kept").await?.message.contains("will drop it (clean_tables)"));
+    // FORCE ends a restore, and says so.
+    sql.run("DROP DATABASE d FORCE").await?;
+    assert!(last(&mut sql, "SHOW WARNINGS").await?.get("Message").ends_with("with label s is cancelled"));
+    frozen.resume()?;
     Ok(())
 }
 

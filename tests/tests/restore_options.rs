@@ -91,6 +91,9 @@ async fn partitions_replace_those_of_the_same_name_and_others_stay() -> Outcome 
     // A restored table takes loads.
     sql.run("INSERT INTO d.a2 VALUES (5, 5)").await?;
     assert_eq!(keys(&mut sql, "d.a2").await?, "1 2 5 11");
+    // Who says AS may expect a new table.
+    sql.run(&statement("d.s FROM r ON (a AS a2)", &timestamp, &[])).await?;
+    assert!(warnings(&mut sql).await?.contains("table 'a2' exists: 'a' is restored over it"));
     Ok(())
 }
 

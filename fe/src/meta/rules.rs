@@ -10,7 +10,7 @@ use super::state::State;
 use crate::error::{Error, Result};
 
 /// The newest rules that this build knows.
-pub const KNOWN: u32 = GUARDED_PROPERTIES;
+pub const KNOWN: u32 = GUARDED_CLEANING;
 /// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
 /// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
 /// were changed meanwhile is refused.
@@ -19,6 +19,8 @@ pub const WHOLE_BIN: u32 = 1;
 pub const ACCOUNT_IDS: u32 = 2;
 /// The properties of a table are not changed while it is being restored.
 pub const GUARDED_PROPERTIES: u32 = 3;
+/// A table that `clean_tables` will drop is not altered: renaming it would seem to save it.
+pub const GUARDED_CLEANING: u32 = 4;
 
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
 fn since(command: &Command) -> u32 {

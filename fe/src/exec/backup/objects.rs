@@ -31,6 +31,9 @@ pub(super) fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, 
         }
         Objects::On(tables) => tables.iter().map(|named| on(database, named)).collect::<Result<Chosen>>()?,
         Objects::Exclude(tables) => {
+            for view in tables.iter().filter(|named| database.view(&named.table).is_some()) {
+                view.check_as_view()?;
+            }
             warnings = tables.iter().flat_map(|named| nothing_excluded(database, named)).collect();
             let mut all: Vec<&Table> = database.tables.values().collect();
             all.sort_by(|left, right| left.name.cmp(&right.name));
@@ -61,9 +64,7 @@ fn nothing_excluded(database: &Database, named: &TableRef) -> Vec<String> {
 
 fn on(database: &Database, named: &TableRef) -> Result<(String, Vec<String>)> {
     if let Some(view) = database.view(&named.table) {
-        if !named.partitions.is_empty() {
-            return Err(Error::invalid(format!("'{}' is a view: it has no partitions", view.name)));
-        }
+        named.check_as_view()?;
         return Ok((view.name.clone(), Vec::new()));
     }
     let table = database.table(&named.table).ok_or_else(|| error::unknown_table(&named.table))?;

@@ -102,7 +102,8 @@ fn partition_fits(existing: &Table, wanted: &PartitionMeta, alone: bool) -> Resu
             None => Ok(()),
         };
     };
-    if here.range != wanted.range {
+    // Of tables that are partitioned alike, both have a range or neither has.
+    if here.range.as_ref().zip(wanted.range.as_ref()).is_some_and(|(here, wanted)| !here.has_keys_of(wanted)) {
         return Err(Error::conflict(format!(
             "Partition {name} in table {table} has different partition item with partition in repository"
         )));
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
     use crate::exec::backup::sample::table;
     use crate::exec::restore::sample::table_meta;
-    use coffer_table::{Bound, ColumnType, Scalar};
+    use coffer_table::{Bound, ColumnType, KeyRange, ListValue, Scalar};
 
     fn refusal(change: impl FnOnce(&mut Table, &mut TableMeta)) -> String {
         let mut existing = table("b", &["p1", "p2"]);
@@ -149,6 +150,19 @@ mod tests {
         assert_eq!(refusal(|here, _| here.schema.columns[1].name = "V".to_owned()), "");
         // A partition that does not exist here and overlaps none.
         assert_eq!(refusal(|here, _| here.partitions.retain(|_, partition| partition.name == "p1")), "");
+    }
+
+    #[test]
+    fn the_keys_of_a_list_have_no_order() {
+        let list = |keys: [&str; 2]| Some(KeyRange::of_list(keys.map(|key| vec![ListValue::Text(key.into())]).into()));
+        let against = |keys| {
+            refusal(|here, there| {
+                here.partitions.values_mut().next().unwrap().range = list(["a", "b"]);
+                there.partitions[0].range = list(keys);
+            })
+        };
+        assert_eq!(against(["b", "a"]), "");
+        assert!(against(["b", "c"]).contains("different partition item"));
     }
 
     #[test]

@@ -46,6 +46,12 @@ pub(super) fn about(
         }
         match target.into.or(target.replaces).and_then(|id| database.tables.get(&id)) {
             Some(existing) => {
+                if *name != one.table.name {
+                    notes.push(format!(
+                        "table '{name}' exists: '{}' is restored over it, and what that replaces goes to the recycle bin",
+                        one.table.name
+                    ));
+                }
                 about_existing(existing, target, options, &mut notes);
                 let replicas = |table: &Table| table.partitions.values().map(|part| part.replication_num).max();
                 if let (Some(before), Some(after)) = (replicas(existing), replicas(&target.table))
@@ -99,6 +105,9 @@ fn about_properties(name: &str, properties: &BTreeMap<String, String>, options: 
 
 fn about_existing(existing: &Table, target: &RestoreTarget, options: &Options, notes: &mut Vec<String>) {
     let name = &existing.name;
+    if target.into.is_some() && !options.reserve_dynamic && is_dynamic(&existing.properties) {
+        notes.push(format!("table '{name}' exists and keeps its properties: its dynamic partitions stay on"));
+    }
     if options.clean_partitions || options.overwrite != Overwrite::Partitions {
         let restored = target.table.partitions.values().map(|partition| &partition.name);
         let stays = |old: &str| restored.clone().any(|name| name.eq_ignore_ascii_case(old));

@@ -65,7 +65,7 @@ fn target(
     let mut sources = Vec::new();
     for (at, meta) in (0..).zip(&wanted.table.partitions) {
         let here = existing.and_then(|existing| counterpart(existing, meta));
-        let replicas = replicas(meta, here, &wanted.name, options, places.len())?;
+        let replicas = replicas(meta, existing, &wanted.name, options, places.len())?;
         let buckets = u32::try_from(meta.tablets.len()).unwrap_or(u32::MAX);
         let fits = |shared: &Placement| {
             shared.len() == buckets as usize && shared.iter().all(|place| place.len() == replicas as usize)
@@ -154,6 +154,12 @@ pub(super) fn views(
             created_ms: 0,
             name,
         };
+        if crate::query::named_by_view(&view.query).contains(&(database.name.clone(), view.name.clone())) {
+            return Err(Error::invalid(format!(
+                "View '{}' would read itself: restore it under another name",
+                view.name
+            )));
+        }
         let here = database.view(&view.name);
         let is_same = |here: &View| {
             here.has_columns_of(&view) && crate::query::is_same_view(&here.query, &view.query, &database.name)
@@ -166,21 +172,23 @@ pub(super) fn views(
     Ok(made)
 }
 
-/// Replicas of one partition: as asked for; else those of the partition it replaces; else those of the backup.
+/// Replicas of one partition: as asked for; else those of the partition it replaces, or of the table it joins; else
+/// those of the backup.
 fn replicas(
     meta: &PartitionMeta,
-    here: Option<&Partition>,
+    existing: Option<&Table>,
     table: &str,
     options: &Options,
     alive: usize,
 ) -> Result<u32> {
     let alive = u32::try_from(alive).unwrap_or(u32::MAX);
+    let here = existing.and_then(|existing| counterpart(existing, meta));
     let wanted = match options.replicas {
         Replicas::Number(number) => number,
         Replicas::Reserved => meta.replication_num,
         Replicas::AsBackedUp => {
-            let usual = here.map_or(meta.replication_num, |here| here.replication_num);
-            return Ok(usual.min(alive).max(1));
+            let usual = here.map(|here| here.replication_num).or_else(|| existing?.new_replicas());
+            return Ok(usual.unwrap_or(meta.replication_num).min(alive).max(1));
         }
     };
     if let Some(here) = here.filter(|here| here.replication_num != wanted) {
@@ -290,6 +298,15 @@ mod tests {
     }
 
     #[test]
+    fn a_partition_that_joins_a_table_is_as_safe_as_the_others() {
+        let mut here = table("b", &["p1"]);
+        here.partitions.values_mut().for_each(|partition| partition.replication_num = 2);
+        here.properties.insert(REPLICATION_NUM.to_owned(), "2".to_owned());
+        let target = plan("b", &table("b", &["p1", "p2"]), vec![here], &PLAIN).unwrap();
+        assert_eq!(target.table.tablets().map(|(_, tablet)| tablet.replicas.len()).collect::<Vec<_>>(), [2; 4]);
+    }
+
+    #[test]
     fn colocation_goes_and_dynamic_partitions_sleep() {
         let mut old = table("b", &["p1"]);
         for (key, value) in [(COLOCATE_WITH, "g"), (DYNAMIC_ENABLE, "true"), ("dynamic_partition.end", "3")] {
@@ -346,6 +363,8 @@ mod tests {
         let error = views(other.clone(), ("old", &here), Overwrite::Table).unwrap_err();
         assert_eq!(error.message(), "View v already exist but with different schema");
         assert!(views(other, ("old", &here), Overwrite::Anything).unwrap()[0].replaces);
+        let error = views(wanted("SELECT k FROM old.v"), ("old", &here), Overwrite::Anything).unwrap_err();
+        assert!(error.message().contains("would read itself"));
         let taken = vec![SelectedView { view: meta(query), name: "b".to_owned() }];
         assert!(views(taken, ("old", &here), Overwrite::Anything).unwrap_err().message().contains("different type"));
     }

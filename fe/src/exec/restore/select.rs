@@ -53,6 +53,9 @@ pub(super) fn select(meta: SnapshotMeta, objects: &Objects, label: &str) -> Resu
             (tables, views)
         }
         Objects::Exclude(named) => {
+            for view in named.iter().filter(|named| meta.view(&named.table).is_some()) {
+                view.check_as_view()?;
+            }
             let kept = |view: &ViewMeta| !named.iter().any(|named| named.table == view.name);
             (
                 meta.tables.into_iter().filter_map(|table| without(table, named)).collect(),
@@ -67,9 +70,7 @@ pub(super) fn select(meta: SnapshotMeta, objects: &Objects, label: &str) -> Resu
 }
 
 fn on_view(view: &ViewMeta, named: &TableRef) -> Result<SelectedView> {
-    if !named.partitions.is_empty() {
-        return Err(Error::invalid(format!("'{}' is a view: it has no partitions", view.name)));
-    }
+    named.check_as_view()?;
     Ok(SelectedView { name: named.alias.clone().unwrap_or_else(|| view.name.clone()), view: view.clone() })
 }
 

@@ -210,9 +210,18 @@ pub(super) fn check_placement(state: &State, placement: &Placement) -> Result<()
     Ok(())
 }
 
-/// Refuse a change of a table that a restore will change.
+/// Refuse a change of a table that a restore will change or drop.
 pub(super) fn free_of_restore(state: &State, table: &Table) -> Result<()> {
     let state_of = format!("Table[{}]'s state(RESTORE) is not NORMAL. Do not allow doing ALTER ops", table.name);
+    let mut running = state.restores.values().filter(|job| !job.state.is_over());
+    if state.rules >= rules::GUARDED_CLEANING
+        && let Some(job) = running.find(|job| job.options.drop_tables.contains(&table.id))
+    {
+        return Err(Error::conflict(format!(
+            "{state_of}: restore job {} with label {} will drop it (clean_tables); cancel that to keep it",
+            job.id, job.label
+        )));
+    }
     not_restored(state, table, &state_of)
 }
 
