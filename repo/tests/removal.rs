@@ -135,7 +135,8 @@ async fn two_that_drop_a_snapshot_at_once_leave_nothing() {
                     let run = || tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work);
                     scope.spawn(run).join().unwrap()
                 });
-                outcome.unwrap();
+                // The first may have removed all before its last call.
+                assert!(outcome.err().is_none_or(|error| error.kind() == ErrorKind::NotFound), "after {at} calls");
             }
             None
         });
