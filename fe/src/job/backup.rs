@@ -27,8 +27,9 @@ use std::collections::{BTreeMap, HashMap};
 
 /// Tablets in one snapshot task.
 const SNAPSHOT_BATCH: usize = 5_000;
-/// Tablets in one upload task, and so in one manifest part.
-pub const UPLOAD_BATCH: usize = 500;
+/// Tablets in one upload task, and so in one manifest part. A task costs a dozen requests and some syncs whatever its size: so
+/// many tablets of a few small files each about fill a pack.
+pub const UPLOAD_BATCH: usize = 2_000;
 /// Bytes in one upload task, but for a tablet that is larger: so much is sent again when another backend takes over.
 const UPLOAD_BYTES: u64 = 32 << 30;
 /// A job that ends within so many seconds lets go of all its links then. Links take room only as their files are merged away,

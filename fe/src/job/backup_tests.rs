@@ -460,12 +460,12 @@ fn what_this_frontend_writes_is_awaited_before_its_leftovers_are_removed() {
 
 #[test]
 fn parts_are_bounded_and_numbered_from_one() {
-    let tablets: Vec<TabletId> = (0..1_201).map(TabletId).collect();
+    let tablets: Vec<TabletId> = (0..4_201).map(TabletId).collect();
     let holders = [(BackendId(1), tablets), (BackendId(2), vec![TabletId(9_999)]), (BackendId(3), Vec::new())];
     let parts = parts_of(&holders, &Links::default());
     let sizes: Vec<(u32, u64, usize)> =
         parts.iter().map(|(number, part)| (*number, part.backend.0, part.tablets.len())).collect();
-    assert_eq!(sizes, [(1, 1, 500), (2, 1, 500), (3, 1, 201), (4, 2, 1)]);
+    assert_eq!(sizes, [(1, 1, 2_000), (2, 1, 2_000), (3, 1, 201), (4, 2, 1)]);
 }
 
 #[test]

@@ -206,7 +206,7 @@ impl Scale {
                 bytes: 100_000,
                 tablets: task.tablets.len() as u64,
                 data_bytes: 1 << 30,
-                files: 1_500,
+                files: 3 * task.tablets.len() as u64,
             }),
             Key::Meta => {
                 let meta = snapshot::meta(&self.state.backups[&job]);
