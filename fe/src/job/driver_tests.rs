@@ -270,7 +270,8 @@ async fn what_no_restore_could_read_is_seen_before_anything_is_made() {
             applied.changed().await.unwrap();
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), ended).await.unwrap();
+    // Unoptimised, writing the name as JSON several times is slow beside other tests.
+    tokio::time::timeout(Duration::from_secs(180), ended).await.unwrap();
     let (snapshot_finished, error) = place.meta.view(|state| {
         let job = &state.backups[&job];
         (job.times.snapshot_finished, job.error.clone())
