@@ -1,6 +1,6 @@
 //! Times as text in a form that letters describe, as MySQL has them: `%Y-%m-%d`. Pure.
 //!
-//! Written, a letter that means nothing stands for itself. Read, letters that do not say which day or time it is are refused.
+//! Written, a letter that means nothing stands for itself. Read, it is refused.
 
 use crate::calendar::{DAY_US, FIRST_DAY, LAST_DAY, date_of, days_of};
 use std::fmt::Write;
@@ -24,27 +24,57 @@ const DAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday",
 
 /// A time (microseconds since 1970) in a form; `None` for one outside of the years 0000 to 9999.
 pub fn format(micros: i64, form: &str) -> Option<String> {
-    Moment::of(micros).map(|moment| moment.format(form))
+    Moment::of(micros).map(|moment| moment.format(with_specifiers(form)))
+}
+
+/// A format in `%` specifiers. Doris also accepts exactly three Java patterns, which this translates.
+pub fn with_specifiers(form: &str) -> &str {
+    match form {
+        "yyyyMMdd" => "%Y%m%d",
+        "yyyy-MM-dd" => "%Y-%m-%d",
+        "yyyy-MM-dd HH:mm:ss" => "%Y-%m-%d %H:%i:%s",
+        other => other,
+    }
+}
+
+/// The year and week of a day (since 1970) in one of the modes 0 to 7 of MySQL's `week`; `None` outside of the calendar.
+pub fn week(days: i32, mode: u8) -> Option<(i32, i32)> {
+    Moment::of(i64::from(days).checked_mul(DAY_US)?).map(|moment| moment.week(Weeks::of(mode)))
 }
 
 /// The time that a text in a form stands for; `None` when it is not in that form, or no such time exists. White space in the
 /// form stands for any. Without a letter for the date there is none; without one for the time it is midnight.
 pub fn parse(text: &str, form: &str) -> Option<i64> {
-    let mut reading = Reading { rest: text, date: [None; 3], time: [0; 3], half: None, micros: 0 };
-    let mut letters = form.chars();
+    read(text, form, false)
+}
+
+/// Like [`parse`], as `str_to_date` does it in a query: the text may end before the format does or go on after it, and
+/// white space may precede every part.
+pub fn parse_prefix(text: &str, form: &str) -> Option<i64> {
+    read(text, form, true)
+}
+
+fn read(text: &str, form: &str, lenient: bool) -> Option<i64> {
+    let mut reading = Reading { rest: text, ..Reading::default() };
+    let mut letters = with_specifiers(form).chars();
     while let Some(letter) = letters.next() {
+        if lenient || letter.is_whitespace() {
+            reading.rest = reading.rest.trim_start();
+        }
+        if lenient && reading.rest.is_empty() {
+            break;
+        }
         if letter == '%' {
             reading.letter(letters.next()?)?;
-        } else if letter.is_whitespace() {
-            reading.rest = reading.rest.trim_start();
-        } else {
+        } else if !letter.is_whitespace() {
             reading.rest = reading.rest.strip_prefix(letter)?;
         }
     }
-    if reading.rest.trim().is_empty() { reading.moment() } else { None }
+    if lenient || reading.rest.trim().is_empty() { reading.moment() } else { None }
 }
 
 /// A text being read, and what was found.
+#[derive(Default)]
 struct Reading<'a> {
     rest: &'a str,
     /// Year, month, day.
@@ -53,21 +83,38 @@ struct Reading<'a> {
     time: [u32; 3],
     /// Of a clock with twelve hours: whether it is after noon.
     half: Option<bool>,
+    day_of_year: Option<u32>,
+    week: Option<(Weeks, u32)>,
+    /// 0 is Monday.
+    weekday: Option<u32>,
     micros: i64,
 }
 
 impl Reading<'_> {
     fn letter(&mut self, letter: char) -> Option<()> {
         match letter {
-            'Y' => self.date[0] = Some(self.number(4)?),
-            'y' => {
+            'Y' | 'X' | 'x' if self.rest.bytes().take(3).take_while(u8::is_ascii_digit).count() > 2 => {
+                self.date[0] = Some(self.number(4)?)
+            }
+            'Y' | 'y' => {
                 let year = self.number(2)?;
                 self.date[0] = Some(if year < 70 { 2000 + year } else { 1900 + year });
             }
             'm' | 'c' => self.date[1] = Some(self.number(2)?),
-            'b' => self.date[1] = Some(self.month(3)?),
-            'M' => self.date[1] = Some(self.month(usize::MAX)?),
+            'b' => self.date[1] = Some(self.name(&MONTHS, 3)? + 1),
+            'M' => self.date[1] = Some(self.name(&MONTHS, usize::MAX)? + 1),
             'd' | 'e' => self.date[2] = Some(self.number(2)?),
+            'D' => {
+                self.date[2] = Some(self.number(2)?);
+                self.name(&["st", "nd", "rd", "th"], 2)?;
+            }
+            'j' => self.day_of_year = Some(self.number(3).filter(|day| (1..=366).contains(day))?),
+            'a' => self.weekday = Some(self.name(&DAYS, 3)?),
+            'W' => self.weekday = Some(self.name(&DAYS, usize::MAX)?),
+            'w' => self.weekday = Some((self.number(1).filter(|day| *day < 7)? + 6) % 7),
+            'U' | 'u' | 'V' | 'v' => {
+                self.week = Some((Weeks::of(letter.is_lowercase().into()), self.number(2).filter(|week| *week <= 53)?))
+            }
             'H' | 'k' => self.time[0] = self.number(2)?,
             'h' | 'I' | 'l' => {
                 self.time[0] = self.number(2).filter(|hour| (1..=12).contains(hour))? % 12;
@@ -109,24 +156,35 @@ impl Reading<'_> {
         number.parse().ok()
     }
 
-    /// A month by the first letters of its name.
-    fn month(&mut self, letters: usize) -> Option<u32> {
+    /// The position of a name, given by its first letters.
+    fn name(&mut self, names: &[&'static str], letters: usize) -> Option<u32> {
         let short = |name: &'static str| name.get(..letters).unwrap_or(name);
         let named = |name: &&str| self.rest.get(..name.len()).is_some_and(|text| text.eq_ignore_ascii_case(name));
-        let (at, name) = MONTHS.iter().map(|name| short(name)).enumerate().find(|(_, name)| named(name))?;
+        let (at, name) = names.iter().map(|name| short(name)).enumerate().find(|(_, name)| named(name))?;
         self.rest = &self.rest[name.len()..];
-        Some(at as u32 + 1)
+        Some(at as u32)
+    }
+
+    fn day(&self) -> Option<i32> {
+        let year = self.date[0]?;
+        let day = match (self.week, self.weekday, self.day_of_year) {
+            (Some((weeks, week)), Some(weekday), _) => {
+                weeks.start(year as i32) + (week as i32 - 1) * 7 + weeks.position(weekday as i32)
+            }
+            (_, _, Some(day)) => first_day(year as i32) + day as i32 - 1,
+            _ => days_of(year, self.date[1]?, self.date[2]?)?,
+        };
+        (FIRST_DAY..=LAST_DAY).contains(&day).then_some(day)
     }
 
     fn moment(&self) -> Option<i64> {
-        let [Some(year), Some(month), Some(day)] = self.date else { return None };
         let [mut hour, minute, second] = self.time;
         hour += if self.half == Some(true) { 12 } else { 0 };
         if hour > 23 || minute > 59 || second > 59 {
             return None;
         }
         let seconds = i64::from(hour * 3_600 + minute * 60 + second);
-        Some(i64::from(days_of(year, month, day)?) * DAY_US + seconds * 1_000_000 + self.micros)
+        Some(i64::from(self.day()?) * DAY_US + seconds * 1_000_000 + self.micros)
     }
 }
 
@@ -192,14 +250,14 @@ impl Moment {
             'r' => write!(out, "{twelve:02}:{minute:02}:{second:02} {half}"),
             'S' | 's' => write!(out, "{second:02}"),
             'T' => write!(out, "{hour:02}:{minute:02}:{second:02}"),
-            'U' => write!(out, "{:02}", self.week(Weeks { monday_first: false, of_year: false }).1),
-            'u' => write!(out, "{:02}", self.week(Weeks { monday_first: true, of_year: false }).1),
-            'V' => write!(out, "{:02}", self.week(Weeks { monday_first: false, of_year: true }).1),
-            'v' => write!(out, "{:02}", self.week(Weeks { monday_first: true, of_year: true }).1),
+            'U' => write!(out, "{:02}", self.week(Weeks::of(0)).1),
+            'u' => write!(out, "{:02}", self.week(Weeks::of(1)).1),
+            'V' => write!(out, "{:02}", self.week(Weeks::of(2)).1),
+            'v' => write!(out, "{:02}", self.week(Weeks::of(3)).1),
             'W' => write!(out, "{}", self.name_of_day()),
             'w' => write!(out, "{}", (weekday(self.days) + 1) % 7),
-            'X' => write!(out, "{:04}", self.week(Weeks { monday_first: false, of_year: true }).0),
-            'x' => write!(out, "{:04}", self.week(Weeks { monday_first: true, of_year: true }).0),
+            'X' => write!(out, "{:04}", self.week(Weeks::of(2)).0),
+            'x' => write!(out, "{:04}", self.week(Weeks::of(3)).0),
             'Y' => write!(out, "{year:04}"),
             'y' => write!(out, "{:02}", year % 100),
             other => write!(out, "{other}"),
@@ -233,23 +291,31 @@ impl Moment {
 /// How weeks are counted.
 #[derive(Debug, Clone, Copy)]
 struct Weeks {
-    /// Weeks begin on Monday, and the first has at least four days of the year; otherwise they begin on Sunday, and the
-    /// first begins in the year.
+    /// Weeks begin on Monday instead of Sunday.
     monday_first: bool,
+    /// The first week is the first with four days in the year, instead of the first that begins in it.
+    four_days: bool,
     /// Days before the first week belong to the last of the year before, instead of to week 0.
     of_year: bool,
 }
 
 impl Weeks {
+    /// A mode of MySQL's `week`.
+    fn of(mode: u8) -> Weeks {
+        let monday_first = mode & 1 != 0;
+        Weeks { monday_first, four_days: monday_first == (mode & 4 == 0), of_year: mode & 2 != 0 }
+    }
+
+    /// Days from the start of the week to a weekday (0 is Monday).
+    fn position(self, weekday: i32) -> i32 {
+        (weekday + i32::from(!self.monday_first)) % 7
+    }
+
     /// The first day of the first week of a year.
     fn start(self, year: i32) -> i32 {
         let first = first_day(year);
-        if self.monday_first {
-            let before = weekday(first);
-            if before < 4 { first - before } else { first + 7 - before }
-        } else {
-            first + (6 - weekday(first))
-        }
+        let before = self.position(weekday(first));
+        if before == 0 || (self.four_days && before < 4) { first - before } else { first + 7 - before }
     }
 }
 

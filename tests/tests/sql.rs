@@ -192,3 +192,71 @@ async fn cluster_statements_show_real_liveness() -> Outcome {
     assert!(sql.query("SHOW BROKER").await?.is_empty());
     Ok(())
 }
+
+const ONE_BUCKET: &str = "DISTRIBUTED BY HASH(k) BUCKETS 1 PROPERTIES ('replication_num' = '1')";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_column_may_have_the_name_of_a_database_or_table() -> Outcome {
+    let (_cluster, mut sql) = cluster().await?;
+    sql.run(&format!("CREATE TABLE a (k INT) {ONE_BUCKET}")).await?;
+    sql.run(&format!("CREATE TABLE b (k INT, d INT, a INT) {ONE_BUCKET}")).await?;
+    sql.run("INSERT INTO a VALUES (1), (2)").await?;
+    sql.run("INSERT INTO b VALUES (2, 1, 1)").await?;
+    for (table, column) in [("a", "d.a.k"), ("d.a", "d.a.k"), ("a", "a.k"), ("d.a", "a.k"), ("a AS d", "d.k")] {
+        let query = format!("SELECT k FROM {table} WHERE EXISTS (SELECT 1 FROM d.b WHERE d.b.k = {column})");
+        assert_eq!(sql.table(&query).await?, [["2"]], "{query}");
+        sql.run(&format!("CREATE OR REPLACE VIEW v AS {query}")).await?;
+        assert_eq!(sql.table("SELECT * FROM v").await?, [["2"]], "{query}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn integers_do_not_wrap_around() -> Outcome {
+    let (_cluster, mut sql) = cluster().await?;
+    sql.run(&format!("CREATE TABLE t (k INT, big BIGINT, huge LARGEINT) {ONE_BUCKET}")).await?;
+    let (min, max, huge) = (i64::MIN, i64::MAX, "9".repeat(38));
+    sql.run(&format!("INSERT INTO t VALUES (1, {max}, {huge}), (2, {max}, {huge}), (3, {min}, -{huge})")).await?;
+    assert_eq!(sql.table("SELECT sum(big), sum(huge) FROM t").await?, [[(max - 1).to_string(), huge]]);
+    for expression in ["-big", "big + 1", "sum(big) OVER (ORDER BY k)", "sum(abs(huge))", "avg(abs(huge))"] {
+        assert_eq!(sql.error(&format!("SELECT {expression} FROM t")).await?.code, 1690, "{expression}");
+    }
+    for expression in ["abs(big)", "big DIV -1", "huge + huge", "huge * huge"] {
+        let error = sql.error(&format!("SELECT {expression} FROM t")).await?;
+        assert!(error.message.to_lowercase().contains("overflow"), "{expression}: {error}");
+    }
+    sql.run("DELETE FROM t WHERE k > 2 && k < 4").await?;
+    assert_eq!(sql.error("SELECT sum(big) FROM t GROUP BY huge").await?.code, 1690);
+    assert_eq!(sql.scalar("SELECT sum(CAST(big AS LARGEINT)) FROM t").await?, "18446744073709551614");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn insert_converts_between_dates_and_numbers() -> Outcome {
+    let (_cluster, mut sql) = cluster().await?;
+    sql.run(&format!("CREATE TABLE t (k INT, big BIGINT, exact DECIMAL(17, 3), day DATE) {ONE_BUCKET}")).await?;
+    let values = "DATE '2024-03-05', TIMESTAMP '2024-03-05 14:07:09', TIMESTAMP '2024-03-05 14:07:09.25', 20240304 + 1";
+    sql.run(&format!("INSERT INTO t SELECT {values}")).await?;
+    sql.run(&format!("INSERT INTO t VALUES ({values})")).await?;
+    let row = ["20240305", "20240305140709", "20240305140709.250", "2024-03-05"];
+    assert_eq!(sql.table("SELECT * FROM t").await?, [row, row]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn conversions_keep_pruning_and_pushdown() -> Outcome {
+    let (_cluster, mut sql) = cluster().await?;
+    sql.run(&create("t", 1, 1)).await?;
+    for (condition, partitions) in [
+        ("day = 20240305", "1/3"),
+        ("day >= CAST(20240201 AS DATE) AND note LIKE 'a%' AND id = '5'", "2/3"),
+        ("day < DATE '2024-01-31' + INTERVAL 1 DAY AND tiny > 1 + 1", "1/3"),
+        ("day IN ('2024-01-05', '2024-02-05') AND at < now() - INTERVAL 1 HOUR", "2/3"),
+        ("day BETWEEN '2024-03-01' AND '2024-03-09' AND at > CAST('2024-03-01' AS DATETIME)", "1/3"),
+        ("year(day) = 2023", "1/3"),
+    ] {
+        let plan = sql.table(&format!("EXPLAIN SELECT id FROM t WHERE {condition}")).await?.concat().concat();
+        assert!(plan.contains(&format!("partitions={partitions}")) && !plan.contains("FilterExec"), "{plan}");
+    }
+    Ok(())
+}

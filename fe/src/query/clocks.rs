@@ -1,11 +1,13 @@
 //! What clocks show: `convert_tz(time, from, to)`, `timediff(one, other)` and `time_to_sec(time)` as MySQL has them. A stretch
 //! of time is a TIME, at most 838:59:59 either way. Pure.
 
-use super::times::{DATETIME, shaped};
+use super::convert::{DATETIME, datetime_of_text};
+use super::times::shaped;
 use super::zone::{to_local, to_utc_seconds, zone};
 use coffer_table::calendar::{DAY_US, parse_datetime};
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, DurationMicrosecondArray, Int64Array, TimestampMicrosecondArray,
+    Array, ArrayRef, AsArray, DurationMicrosecondArray, Int64Array, StringArray, Time64MicrosecondArray,
+    TimestampMicrosecondArray,
 };
 use datafusion::arrow::datatypes::{DataType, DurationMicrosecondType, TimeUnit, TimestampMicrosecondType};
 use datafusion::common::{Result, internal_err, plan_err};
@@ -118,16 +120,18 @@ impl ScalarUDFImpl for Clock {
 
 /// What a value says, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Moment {
+pub(super) enum Moment {
     /// On a day; a DATE is its first moment.
     Date(i64),
     /// A TIME, of no day.
     Time(i64),
 }
 
-fn moments(array: &ArrayRef) -> Result<Vec<Option<Moment>>> {
+/// Reads dates, times and their texts.
+pub(super) fn moments(array: &ArrayRef) -> Result<Vec<Option<Moment>>> {
     Ok(match array.data_type() {
         DataType::Utf8 => array.as_string::<i32>().iter().map(|text| moment(text?)).collect(),
+        DataType::Date32 => moments(&datafusion::arrow::compute::cast(array, &DATETIME)?)?,
         DataType::Timestamp(_, _) => {
             array.as_primitive::<TimestampMicrosecondType>().iter().map(|micros| micros.map(Moment::Date)).collect()
         }
@@ -139,9 +143,18 @@ fn moments(array: &ArrayRef) -> Result<Vec<Option<Moment>>> {
     })
 }
 
+/// The time of day that each text has, such as `140709`.
+pub(super) fn times_of_day(texts: &StringArray) -> Time64MicrosecondArray {
+    let time = |text: Option<&str>| match moment(text?)? {
+        Moment::Date(micros) => Some(micros.rem_euclid(DAY_US)),
+        Moment::Time(micros) => (0..DAY_US).contains(&micros).then_some(micros),
+    };
+    texts.iter().map(time).collect()
+}
+
 fn moment(text: &str) -> Option<Moment> {
     let date = parse_datetime(text.trim().as_bytes(), 6).map(Moment::Date);
-    date.or_else(|| span(text).map(Moment::Time))
+    date.or_else(|| span(text).map(Moment::Time)).or_else(|| datetime_of_text(text).map(Moment::Date))
 }
 
 /// `[-][days ]hours:minutes[:seconds[.fraction]]`, or digits without signs between, as microseconds.
@@ -166,15 +179,6 @@ pub(super) fn span(text: &str) -> Option<i64> {
     let whole = ((days.unwrap_or(0) * 24 + hours) * 60 + minutes) * 60 + seconds;
     (minutes < 60 && seconds < 60)
         .then(|| sign * whole.saturating_mul(SECOND_US).saturating_add(micros).min(LONGEST_US))
-}
-
-/// `-838:59:59`, with digits of a second where there are some.
-pub(super) fn format_span(micros: i64) -> String {
-    let size = micros.unsigned_abs();
-    let (seconds, fraction) = (size / 1_000_000, size % 1_000_000);
-    let sign = if micros < 0 { "-" } else { "" };
-    let fraction = if fraction == 0 { String::new() } else { format!(".{fraction:06}") };
-    format!("{sign}{:02}:{:02}:{:02}{fraction}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
 }
 
 /// From the second to the first, which have to be of one kind.
@@ -266,8 +270,8 @@ mod tests {
         for wrong in ["", "-", ":", "1:2:3:4", "1 2 3", "+1:00:00", "1:00:00.x", "4294967296:00:00", "é:00"] {
             assert_eq!(moment(wrong), None, "{wrong}");
         }
-        for text in ["-838:59:59", "00:00:00", "100:01:02", "-00:00:00.000001", "09:00:00.500000"] {
-            assert_eq!(span(text).map(format_span).as_deref(), Some(text));
+        for (text, micros) in [("-838:59:59", -LONGEST_US), ("-00:00:00.000001", -1), ("00:00:09.500000", 9_500_000)] {
+            assert_eq!(span(text), Some(micros));
         }
         assert_eq!(span("4294967295 4294967295:59:59.9999999"), Some(LONGEST_US));
     }

@@ -1,211 +1,115 @@
-//! Comparisons between types as MySQL makes them: a DATETIME with a text or a date in microseconds, so that every time
-//! from year 0 to 9999 takes part (the engine would go by nanoseconds, which end in 2262), a DATE with a text that has a
-//! time or with a number such as 20240131, a BOOLEAN with 0, 1, 'true' and 'false', and a DOUBLE with a decimal number as
-//! DOUBLE (the engine would go by decimals, which are exact and end early). In arithmetic a text is the number that it begins
-//! with. Pure.
-//!
-//! Binary operators are changed as they are planned, which types them; BETWEEN and IN before types are made to meet.
+//! Comparisons between different types, as MySQL makes them. A literal takes the type of the other side where that loses
+//! nothing, so that the condition can be pushed down. Datetimes are compared in microseconds (DataFusion's nanoseconds end
+//! in 2262), and a DOUBLE with a decimal as DOUBLE. Pure.
 
+use super::casts::{Target, cast_to, kind, resolve};
 use super::clocks::{SPAN, span};
-use super::strings::{as_text, leading_number};
-use super::times::DATETIME;
-use coffer_table::calendar::{DAY_US, parse_datetime};
-use datafusion::arrow::datatypes::DataType;
-use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::Transformed;
-use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::InList;
-use datafusion::logical_expr::expr_rewriter::FunctionRewrite;
+use super::convert::{DATETIME, datetime_of_number, datetime_of_text, has_date, leading_number};
+use coffer_table::calendar::DAY_US;
+use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::{Between, Cast, Expr, ExprSchemable, cast};
+use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
+use datafusion::logical_expr::{Expr, lit};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
+use std::mem::take;
 
-/// Digits of a second in a literal.
-const SCALE: u8 = 6;
-
-/// Makes the sides of comparisons meet.
+/// Aligns the comparisons that DataFusion would refuse to plan. The others wait until their types are final.
 #[derive(Debug)]
 pub(super) struct Comparisons;
 
 impl ExprPlanner for Comparisons {
-    fn plan_binary_op(&self, raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
-        use BinaryOperator::{
-            Divide, Eq, Gt, GtEq, Lt, LtEq, Minus, Modulo, Multiply, MyIntegerDivide, NotEq, Plus, Spaceship, Xor,
-        };
-        let RawBinaryExpr { op, left, right } = raw;
-        if op == Xor {
-            let (left, right) = (cast(left, DataType::Boolean), cast(right, DataType::Boolean));
-            return Ok(PlannerResult::Original(RawBinaryExpr { op: NotEq, left, right }));
+    fn plan_binary_op(&self, mut raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq, Spaceship};
+        if matches!(raw.op, Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship)
+            && comparison_coercion(&kind(&raw.left, schema), &kind(&raw.right, schema)).is_none()
+        {
+            align([&mut raw.left, &mut raw.right], schema)?;
         }
-        let (left, right) = match op {
-            Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship => {
-                let kinds = (kind(&left, schema), kind(&right, schema));
-                let (left, right) = (moment(left, &kinds.1), moment(right, &kinds.0));
-                let kinds = (kind(&left, schema), kind(&right, schema));
-                (meet(left, &kinds.1, schema), meet(right, &kinds.0, schema))
-            }
-            Plus | Minus | Multiply | Divide | Modulo | MyIntegerDivide => {
-                let kinds = (kind(&left, schema), kind(&right, schema));
-                (number(left, &kinds.1, schema), number(right, &kinds.0, schema))
-            }
-            _ => (left, right),
-        };
-        Ok(PlannerResult::Original(RawBinaryExpr { op, left, right }))
+        Ok(PlannerResult::Original(raw))
     }
 }
 
-impl FunctionRewrite for Comparisons {
-    fn name(&self) -> &'static str {
-        "comparisons"
-    }
-
-    fn rewrite(&self, expr: Expr, schema: &DFSchema, _: &ConfigOptions) -> Result<Transformed<Expr>> {
-        Ok(match expr {
-            Expr::Between(Between { expr, negated, low, high }) => {
-                let middle = kind(&expr, schema);
-                let (low, high) = (Box::new(moment(*low, &middle)), Box::new(moment(*high, &middle)));
-                let ends = if is_time(&kind(&low, schema)) { kind(&low, schema) } else { kind(&high, schema) };
-                Transformed::yes(Expr::Between(Between {
-                    expr: Box::new(meet(*expr, &ends, schema)),
-                    negated,
-                    low: Box::new(meet(*low, &middle, schema)),
-                    high: Box::new(meet(*high, &middle, schema)),
-                }))
-            }
-            Expr::InList(InList { expr, list, negated }) => {
-                let wanted = kind(&expr, schema);
-                let list: Vec<Expr> = list.into_iter().map(|item| moment(item, &wanted)).collect();
-                let kinds = || list.iter().map(|item| kind(item, schema));
-                let beside = kinds().find(is_time).or_else(|| kinds().next()).unwrap_or(DataType::Null);
-                let expr = meet(*expr, &beside, schema);
-                let wanted = kind(&expr, schema);
-                let list = list.into_iter().map(|item| meet(item, &wanted, schema)).collect();
-                Transformed::yes(Expr::InList(InList { expr: Box::new(expr), list, negated }))
-            }
-            Expr::Cast(Cast { expr, field }) if kind(&expr, schema) == SPAN && is_text(field.data_type()) => {
-                Transformed::yes(as_text(*expr))
-            }
-            Expr::Case(mut case) => {
-                let thens = case.when_then_expr.iter_mut().map(|(_, then)| then.as_mut());
-                level(thens.chain(case.else_expr.as_deref_mut()).collect(), schema);
-                Transformed::yes(Expr::Case(case))
-            }
-            Expr::ScalarFunction(mut call) if ONE_OF_THEM.contains(&call.name()) => {
-                level(call.args.iter_mut().collect(), schema);
-                Transformed::yes(Expr::ScalarFunction(call))
-            }
-            other => Transformed::no(other),
-        })
-    }
-}
-
-/// NULL where it is not known yet: nothing is changed then.
-fn kind(expr: &Expr, schema: &DFSchema) -> DataType {
-    expr.get_type(schema).unwrap_or(DataType::Null)
-}
-
-fn is_text(kind: &DataType) -> bool {
-    matches!(kind, DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View)
-}
-
-fn is_time(kind: &DataType) -> bool {
-    matches!(kind, DataType::Timestamp(_, _))
-}
-
-/// One side of a comparison, as it has to be beside the other.
-fn meet(expr: Expr, other: &DataType, schema: &DFSchema) -> Expr {
-    let own = kind(&expr, schema);
-    if own == DATETIME {
-        return expr;
-    }
-    let dated = matches!(own, DataType::Date32 | DataType::Date64);
-    if (is_time(other) && (is_text(&own) || dated)) || (is_time(&own) && (is_time(other) || is_text(other))) {
-        return datetime(expr);
-    }
-    if own.is_decimal() && other.is_floating() {
-        return real(expr);
-    }
-    if own == DataType::Boolean && other.is_numeric() {
-        return cast(expr, DataType::Int64);
-    }
-    if is_text(&own) && *other == DataType::Boolean {
-        return cast(expr, DataType::Boolean);
-    }
-    expr
-}
-
-/// Functions whose value is one of their arguments.
-const ONE_OF_THEM: [&str; 6] = ["coalesce", "greatest", "ifnull", "least", "nullif", "nvl"];
-
-/// Values of which one is taken: all DOUBLE when one is.
-fn level(exprs: Vec<&mut Expr>, schema: &DFSchema) {
-    if exprs.iter().any(|expr| kind(expr, schema).is_floating()) {
-        for expr in exprs.into_iter().filter(|expr| kind(expr, schema).is_decimal()) {
-            *expr = real(std::mem::take(expr));
+/// Convert operands that are compared with each other.
+pub(super) fn align<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema: &DFSchema) -> Result<()> {
+    let mut operands: Vec<_> = operands.into_iter().map(|expr| (kind(expr, schema), expr)).collect();
+    let typed = operands.iter().filter(|(kind, _)| !kind.is_null());
+    let leader = typed.min_by_key(|(kind, expr)| (expr.as_literal().is_some(), kind.is_string()));
+    let Some(leader) = leader.map(|(kind, _)| kind.clone()) else { return Ok(()) };
+    for (kind, expr) in &mut operands {
+        if let Some(value) = expr.as_literal().map(|value| literal(value, &leader)).transpose()?.flatten() {
+            (*kind, **expr) = (value.data_type(), lit(value));
         }
     }
-}
-
-/// A decimal as a DOUBLE: of a literal the nearest one.
-fn real(expr: Expr) -> Expr {
-    if let Expr::Literal(ScalarValue::Decimal128(Some(digits), _, scale), metadata) = &expr
-        && let Ok(nearest) = format!("{digits}e{}", -i32::from(*scale)).parse::<f64>()
-    {
-        return Expr::Literal(ScalarValue::Float64(Some(nearest)), metadata.clone());
+    let any = |test: fn(&DataType) -> bool| operands.iter().any(|(kind, _)| test(kind));
+    let (text, number, date) = (any(DataType::is_string), any(DataType::is_numeric), any(has_date));
+    let (boolean, time) = (any(|kind| *kind == DataType::Boolean), any(|kind| matches!(kind, DataType::Timestamp(..))));
+    let double = any(DataType::is_floating)
+        || (text && number && !operands.iter().any(|(kind, expr)| is_wide_integer(expr, kind)));
+    for (kind, expr) in operands {
+        let value = take(expr);
+        *expr = if double && !kind.is_floating() && !is_exact_as_float(&value) {
+            cast_to(resolve(value, Target::Number(0), schema), &DataType::Float64, schema)
+        } else if date && (number || boolean) {
+            resolve(value, Target::Number(0), schema)
+        } else if time || (date && text) {
+            cast_to(value, &DATETIME, schema)
+        } else if number && kind == DataType::Boolean {
+            cast_to(value, &DataType::Int64, schema)
+        } else if boolean && !number && kind.is_string() {
+            cast_to(value, &DataType::Boolean, schema)
+        } else {
+            value
+        };
     }
-    cast(expr, DataType::Float64)
+    Ok(())
 }
 
-/// A literal beside a DATE, a DATETIME or a TIME: a text or a number such as 20240131 is a day, and a moment when it has a time.
-fn moment(expr: Expr, other: &DataType) -> Expr {
-    if let (Expr::Literal(value, metadata), true) = (&expr, *other == SPAN)
-        && let Some(micros) = value.try_as_str().flatten().and_then(span)
-    {
-        return Expr::Literal(ScalarValue::DurationMicrosecond(Some(micros)), metadata.clone());
+/// An integer that DOUBLE may not hold exactly: text is cast to its type instead.
+fn is_wide_integer(expr: &Expr, kind: &DataType) -> bool {
+    match expr {
+        Expr::Literal(ScalarValue::Int64(Some(number)), _) => number.unsigned_abs() >= 1 << f64::MANTISSA_DIGITS,
+        _ => matches!(kind, DataType::Int64 | DataType::UInt64 | DataType::Decimal128(16.., 0)),
     }
-    let (Expr::Literal(value, metadata), true) = (&expr, *other == DataType::Date32 || is_time(other)) else {
-        return expr;
-    };
-    let text = match value {
-        ScalarValue::Int64(Some(number)) => written(&number.to_string()),
-        _ => value.try_as_str().flatten().map(str::to_owned),
-    };
-    let Some(micros) = text.and_then(|text| parse_datetime(text.as_bytes(), SCALE)) else { return expr };
-    let day = i32::try_from(micros.div_euclid(DAY_US)).ok().filter(|_| micros.rem_euclid(DAY_US) == 0);
-    let value = match day.filter(|_| *other == DataType::Date32) {
-        Some(day) => ScalarValue::Date32(Some(day)),
-        None => ScalarValue::TimestampMicrosecond(Some(micros), None),
-    };
-    Expr::Literal(value, metadata.clone())
 }
 
-/// `20240131` and `20240131235959` with the signs between.
-fn written(digits: &str) -> Option<String> {
-    let date = |digits: &str| format!("{}-{}-{}", &digits[..4], &digits[4..6], &digits[6..8]);
-    match digits.len() {
-        8 => Some(date(digits)),
-        14 => Some(format!("{} {}:{}:{}", date(digits), &digits[8..10], &digits[10..12], &digits[12..])),
+/// An integer literal that a FLOAT column can be compared with as it is.
+fn is_exact_as_float(expr: &Expr) -> bool {
+    matches!(expr, Expr::Literal(ScalarValue::Int64(Some(number)), _) if number.unsigned_abs() <= 1 << f32::MANTISSA_DIGITS)
+}
+
+/// What a literal means beside a value of another type.
+fn literal(value: &ScalarValue, other: &DataType) -> Result<Option<ScalarValue>> {
+    let dated = |micros: i64| match other {
+        DataType::Date32 if micros % DAY_US == 0 => ScalarValue::Date32(i32::try_from(micros / DAY_US).ok()),
+        _ => ScalarValue::TimestampMicrosecond(Some(micros), None),
+    };
+    if let (ScalarValue::Int64(Some(number)), true) = (value, has_date(other)) {
+        return Ok(datetime_of_number(&number.to_string()).map(dated));
+    }
+    let Some(text) = value.try_as_str().flatten() else { return Ok(None) };
+    Ok(match other {
+        _ if has_date(other) => match datetime_of_text(text) {
+            Some(micros) => Some(dated(micros)),
+            None => return plan_err!("cannot compare a date with '{text}': write a valid 'YYYY-MM-DD [hh:mm:ss]'"),
+        },
+        &SPAN => span(text).map(|micros| ScalarValue::DurationMicrosecond(Some(micros))),
+        DataType::Boolean => Some(value.cast_to(other).unwrap_or_else(|_| number(text))),
+        _ if other.is_floating() => Some(value.cast_to(other).unwrap_or_else(|_| number(text))),
+        _ if other.is_numeric() => Some(number(text)),
         _ => None,
-    }
+    })
 }
 
-/// As a DATETIME; what cannot be read as one is left to the cast, which says so.
-fn datetime(expr: Expr) -> Expr {
-    if let Expr::Literal(value, metadata) = &expr
-        && let Some(Some(text)) = value.try_as_str()
-        && let Some(micros) = parse_datetime(text.as_bytes(), SCALE)
-    {
-        return Expr::Literal(ScalarValue::TimestampMicrosecond(Some(micros), None), metadata.clone());
+/// A quoted number, exact if possible.
+fn number(text: &str) -> ScalarValue {
+    let (whole, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
+    let precision = whole.trim_start_matches(['-', '+']).len() + fraction.len();
+    match (whole.parse::<i64>(), format!("{whole}{fraction}").parse::<i128>()) {
+        (Ok(integer), _) if fraction.is_empty() => integer.into(),
+        (_, Ok(digits)) if precision <= DECIMAL128_MAX_PRECISION.into() => {
+            ScalarValue::Decimal128(Some(digits), precision as u8, fraction.len() as i8)
+        }
+        _ => leading_number(text).into(),
     }
-    cast(expr, DATETIME)
-}
-
-/// A condition as 0 or 1, and a text beside anything but a time as a DOUBLE.
-fn number(expr: Expr, other: &DataType, schema: &DFSchema) -> Expr {
-    let own = kind(&expr, schema);
-    if own == DataType::Boolean {
-        return cast(expr, DataType::Int64);
-    }
-    let beside = other.is_numeric() || is_text(other) || matches!(other, DataType::Boolean | DataType::Null);
-    if is_text(&own) && beside { leading_number(expr) } else { expr }
 }

@@ -4,7 +4,7 @@
 //! A time outside the years 0000 to 9999 is NULL, and so is a text that is not in the form.
 
 use super::times::shaped;
-use coffer_table::date_format::{format, parse};
+use coffer_table::date_format::{format, parse_prefix};
 use datafusion::arrow::array::{AsArray, StringArray, TimestampMicrosecondArray};
 use datafusion::arrow::datatypes::{DataType, TimeUnit, TimestampMicrosecondType};
 use datafusion::common::{Result, internal_err, plan_err};
@@ -39,7 +39,7 @@ impl ScalarUDFImpl for DateFormat {
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         let [time, _] = types else { return plan_err!("date_format() takes two arguments, {} given", types.len()) };
         let text = matches!(time, DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View | DataType::Null);
-        if !text && !time.is_temporal() {
+        if !text && !time.is_primitive() {
             return plan_err!("date_format() takes a date or time first, not {time}");
         }
         Ok(vec![DataType::Timestamp(TimeUnit::Microsecond, None), DataType::Utf8])
@@ -95,7 +95,7 @@ impl ScalarUDFImpl for StrToDate {
             return internal_err!("str_to_date() with {} arguments", arrays.len());
         };
         let pairs = texts.as_string::<i32>().iter().zip(forms.as_string::<i32>().iter());
-        let times: TimestampMicrosecondArray = pairs.map(|(text, form)| parse(text?, form?)).collect();
+        let times: TimestampMicrosecondArray = pairs.map(|(text, form)| parse_prefix(text?, form?)).collect();
         shaped(&args.args, Arc::new(times))
     }
 }

@@ -1,13 +1,15 @@
 //! What MySQL writes otherwise than the engine: functions under another name, the types of casts, and the table DUAL.
 //! Rewritten before planning, with the shapes in [`super::shapes`].
 
+use super::convert::written_fraction;
 use super::groups;
-use super::macros::{counted, expand, together};
-use super::shapes::{arguments, rename, reshape};
+use super::macros::{expand, together};
+use super::shapes::{arguments, call, datetime, number, rename, reshape, taken};
 use coffer_stdx::Error;
 use datafusion::sql::sqlparser::ast::{
-    CastKind, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectNamePart, Query, Select,
-    SetExpr, SetOperator, SetQuantifier, TableAlias, TableFactor, TimezoneInfo, TypedString, Value, VisitorMut,
+    CastKind, CharacterLength, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectNamePart,
+    Query, Select, SetExpr, SetOperator, SetQuantifier, TableAlias, TableFactor, TimezoneInfo, TypedString, Value,
+    VisitorMut,
 };
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,7 +17,7 @@ use std::ops::ControlFlow;
 /// A number too large for a DOUBLE.
 const ILLEGAL_DOUBLE: u16 = 1367;
 /// Same arguments, another name.
-const RENAMED: [(&str, &str); 21] = [
+const RENAMED: [(&str, &str); 20] = [
     ("any_value", "first_value"),
     ("approx_count_distinct", "approx_distinct"),
     ("ceiling", "ceil"),
@@ -36,7 +38,6 @@ const RENAMED: [(&str, &str); 21] = [
     ("sysdate", "now"),
     ("ucase", "upper"),
     ("variance", "var_pop"),
-    ("weekofyear", "week"),
 ];
 
 /// What the engine calls a function of MySQL.
@@ -156,29 +157,26 @@ pub(super) struct Functions;
 impl VisitorMut for Functions {
     type Break = ();
 
-    /// `WHERE 1` is true.
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         groups::reshape(select);
-        if let Some(Expr::Value(value)) = &mut select.selection
-            && let Value::Number(digits, _) = &value.value
-        {
-            value.value = Value::Boolean(digits.parse::<f64>().is_ok_and(|number| number != 0.0));
-        }
         ControlFlow::Continue(())
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         match expr {
-            Expr::Cast { data_type, .. } | Expr::TypedString(TypedString { data_type, .. }) => cast(data_type),
+            Expr::Cast { kind, expr: inner, data_type, array: false, format: None } => {
+                *expr = cast(kind.clone(), taken(inner), data_type.clone());
+            }
             Expr::Convert { expr: inner, data_type: Some(data_type), charset: None, .. } => {
-                cast(data_type);
-                *expr = Expr::Cast {
-                    kind: CastKind::Cast,
-                    expr: inner.clone(),
-                    data_type: data_type.clone(),
-                    array: false,
-                    format: None,
-                };
+                *expr = cast(CastKind::Cast, taken(inner), data_type.clone());
+            }
+            Expr::TypedString(TypedString { data_type, value, .. }) => {
+                if let DataType::Datetime(digits @ None) | DataType::Timestamp(digits @ None, TimezoneInfo::None) =
+                    data_type
+                {
+                    *digits = value.clone().into_string().map(|text| written_fraction(&text).into());
+                }
+                *expr = cast(CastKind::Cast, Expr::Value(value.clone()), data_type.clone());
             }
             // Every text is UTF-8.
             Expr::Convert { expr: inner, data_type: None, charset: Some(_), .. } => *expr = inner.as_ref().clone(),
@@ -191,7 +189,6 @@ impl VisitorMut for Functions {
             _ => None,
         });
         match name.as_str() {
-            "sum" | "avg" => given.by_ref().flatten().for_each(counted),
             "count" => {
                 let given: Option<Vec<Expr>> = given.map(|argument| argument.cloned()).collect();
                 let several = given.filter(|given| given.len() > 1).and_then(|given| together(&given));
@@ -231,20 +228,27 @@ impl VisitorMut for Functions {
     }
 }
 
-fn cast(data_type: &mut DataType) {
-    match data_type {
-        DataType::Signed | DataType::SignedInteger => *data_type = DataType::BigInt(None),
-        DataType::Unsigned | DataType::UnsignedInteger => *data_type = DataType::BigIntUnsigned(None),
-        DataType::Datetime(_) | DataType::Timestamp(None, TimezoneInfo::None) => {
-            *data_type = DataType::Timestamp(Some(6), TimezoneInfo::None)
+/// A cast to one of MySQL's types.
+fn cast(kind: CastKind, value: Expr, data_type: DataType) -> Expr {
+    let data_type = match data_type {
+        DataType::Signed | DataType::SignedInteger => DataType::BigInt(None),
+        DataType::Unsigned | DataType::UnsignedInteger => DataType::BigIntUnsigned(None),
+        DataType::Datetime(digits) | DataType::Timestamp(digits @ Some(_), TimezoneInfo::None) => {
+            return datetime(value, digits.unwrap_or(0));
+        }
+        DataType::Timestamp(None, TimezoneInfo::None) => DataType::Timestamp(Some(6), TimezoneInfo::None),
+        DataType::Char(Some(CharacterLength::IntegerLength { length, .. }))
+        | DataType::Varchar(Some(CharacterLength::IntegerLength { length, .. })) => {
+            return call("substr", vec![value, number("1"), number(&length.to_string())]);
         }
         DataType::Custom(name, arguments)
             if arguments.is_empty() && name.to_string().eq_ignore_ascii_case("largeint") =>
         {
-            *data_type = DataType::Decimal(ExactNumberInfo::PrecisionAndScale(38, 0));
+            DataType::Decimal(ExactNumberInfo::PrecisionAndScale(38, 0))
         }
-        _ => {}
-    }
+        other => other,
+    };
+    Expr::Cast { kind, expr: Box::new(value), data_type, array: false, format: None }
 }
 
 #[cfg(test)]
@@ -259,10 +263,6 @@ mod tests {
         for (sql, expected) in [
             ("SELECT UCASE(lcase(a))", "SELECT upper(lower(a))"),
             ("SELECT locate('x', a)", "SELECT strpos(a, 'x')"),
-            (
-                "SELECT sum(a > 1), count(a > 1) FROM t WHERE 1",
-                "SELECT sum(CAST(a > 1 AS BIGINT)), count(a > 1) FROM t WHERE true",
-            ),
             ("SELECT timestampdiff(DAY, a, b), left(a, 2)", "SELECT timestampdiff('DAY', a, b), substr((a), 1, (2))"),
             ("SELECT ISNULL(a), curdate()", "SELECT (a IS NULL), current_date()"),
             ("SELECT count(*), isnull()", "SELECT count(*), isnull()"),
@@ -273,11 +273,11 @@ mod tests {
             ("SELECT a->>'$.b'", "SELECT json_unquote(json_extract(a, '$.b'))"),
             ("SELECT cast(a AS signed), cast(a AS unsigned)", "SELECT CAST(a AS BIGINT), CAST(a AS BIGINT UNSIGNED)"),
             ("SELECT cast(a AS largeint)", "SELECT CAST(a AS DECIMAL(38,0))"),
-            ("SELECT cast(a AS datetime(3))", "SELECT CAST(a AS TIMESTAMP(6))"),
+            ("SELECT cast(a AS datetime(3))", "SELECT as_datetime3(a)"),
             ("SELECT convert(a, unsigned integer)", "SELECT CAST(a AS BIGINT UNSIGNED)"),
             (
                 "SELECT cast(a AS timestamp), timestamp '9999-12-31'",
-                "SELECT CAST(a AS TIMESTAMP(6)), TIMESTAMP(6) '9999-12-31'",
+                "SELECT CAST(a AS TIMESTAMP(6)), as_datetime0('9999-12-31')",
             ),
             ("SELECT a NOT RLIKE 'b', a REGEXP b", "SELECT (NOT regexp_like(a, 'b')), regexp_like(a, b)"),
             ("SELECT substr(a, -2), substring(a from 2 for 3)", "SELECT substr(a, -2), substr(a, 2, 3)"),
@@ -288,7 +288,10 @@ mod tests {
                 "SELECT date_add(CAST('2024-01-31' AS DATE), -(1), 'MONTH')",
             ),
             ("SELECT a - interval 1 + 1 hour", "SELECT time_add(a, -(1 + 1), 'HOUR')"),
-            ("SELECT adddate(a, 7), now(6), unix_timestamp()", "SELECT date_add(a, 7, 'DAY'), now_exact(), unix_now()"),
+            (
+                "SELECT adddate(a, 7), now(6), unix_timestamp()",
+                "SELECT date_add(a, 7, 'DAY'), as_datetime6(now6()), unix_now()",
+            ),
             ("SELECT 1 FROM dual WHERE 1 = 0", "SELECT 1 WHERE 1 = 0"),
             ("SELECT 1 FROM dual, dual2", "SELECT 1 FROM dual, dual2"),
         ] {

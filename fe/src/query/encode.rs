@@ -21,6 +21,11 @@ pub(crate) const FRACTION: &str = "coffer.fraction";
 /// Rows made at a time.
 pub(crate) const ROWS_AT_A_TIME: usize = 1_024;
 
+/// The n of a DATETIME(n) field.
+pub(crate) fn declared_fraction(field: &Field) -> Option<u8> {
+    field.metadata().get(FRACTION)?.parse().ok()
+}
+
 /// The columns of a result.
 pub fn columns(schema: &Schema) -> Vec<Column> {
     schema.fields().iter().map(|field| column(field)).collect()
@@ -47,7 +52,7 @@ fn column(field: &Field) -> Column {
         DataType::Date32 | DataType::Date64 => plain(ColumnType::Date),
         DataType::Timestamp(_, _) => {
             let time = plain(ColumnType::DateTime);
-            match field.metadata().get(FRACTION).and_then(|digits| digits.parse().ok()) {
+            match declared_fraction(field) {
                 Some(digits) => time.exact_fraction(digits),
                 None => time.decimals(6),
             }

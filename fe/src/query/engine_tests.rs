@@ -646,8 +646,7 @@ async fn functions_of_every_day_answer_as_in_mysql() {
     ] {
         assert_eq!(all(&engine, sql).await, expected, "{sql}");
     }
-    let error = ask(&engine, "SELECT sum('10')").await.unwrap_err();
-    assert_eq!(error.message(), "Function 'sum' failed to match any signature");
+    assert_eq!(one(&engine, "SELECT sum('10')").await, "10");
 }
 
 #[tokio::test]

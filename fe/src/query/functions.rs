@@ -1,21 +1,18 @@
-//! What MySQL has and the engine has not: functions about the session, `if`, parts of dates, session variables, and
+//! What MySQL has and the engine has not: functions about the session, session variables, and
 //! division as MySQL means it (whole numbers divide to a fraction, division by zero is NULL).
 
 use super::Caller;
+use super::convert::{MAX_FRACTION, resolution};
 use super::date_format::{DateFormat, StrToDate};
 use super::errors::to_engine;
 use super::zone::{to_local, zone};
-use super::{clocks, json, numbers, strings, times};
+use super::{branches, casts, clocks, json, numbers, parts, strings, times};
 use crate::account::AccountName;
 use coffer_stdx::Error;
 use coffer_table::calendar::DAY_US;
 use datafusion::arrow::datatypes::DataType;
-use datafusion::common::{DFSchema, Result, ScalarValue, internal_err, plan_err};
-use datafusion::functions::datetime::date_part;
-use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
-use datafusion::logical_expr::simplify::{ExprSimplifyResult, SimplifyContext};
-use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
     Volatility, cast, lit, when,
@@ -43,11 +40,9 @@ pub(crate) fn of_session(caller: &Caller, now: i64) -> Vec<ScalarUDF> {
         constant(&["connection_id"], &ScalarValue::from(u64::from(caller.connection))),
         // Nothing counts by itself here.
         constant(&["last_insert_id"], &ScalarValue::from(0_u64)),
-        ScalarUDF::from(If::new()),
         ScalarUDF::from(DateFormat::new()),
     ];
-    let parts = ["year", "quarter", "month", "week", "day", "hour", "minute", "second"];
-    functions.extend(parts.map(|part| ScalarUDF::from(Part::new(part))));
+    functions.extend(casts::functions().chain(branches::functions()).chain(parts::functions()));
     let zone = caller.variables.get("time_zone").map_or("UTC", String::as_str);
     functions.extend(clock(now, zone));
     functions.extend(times::functions(zone));
@@ -66,15 +61,16 @@ fn clock(now: i64, name: &str) -> Vec<ScalarUDF> {
     let time = |micros: i64| ScalarValue::TimestampMicrosecond(Some(micros), None);
     let day = |micros: i64| ScalarValue::Date32(i32::try_from(micros.div_euclid(DAY_US)).ok());
     let constant = |names: &[&str], value: ScalarValue| ScalarUDF::from(Constant::new(names, value));
-    vec![
+    let exact = |digits| constant(&[&format!("now{digits}")], time(local - local.rem_euclid(resolution(digits))));
+    let whole = [
         constant(&["now", "current_timestamp"], time(second(local))),
-        constant(&["now_exact"], time(local)),
         constant(&["current_date"], day(local)),
         constant(&["current_time"], ScalarValue::Time64Microsecond(Some(second(local).rem_euclid(DAY_US)))),
         constant(&["utc_timestamp"], time(second(now))),
         constant(&["utc_date"], day(now)),
         constant(&["unix_now"], ScalarValue::Int64(Some(now.div_euclid(SECOND_US)))),
-    ]
+    ];
+    (0..=MAX_FRACTION).map(exact).chain(whole).collect()
 }
 
 /// A function without arguments whose value the session fixes.
@@ -116,99 +112,6 @@ impl ScalarUDFImpl for Constant {
 
     fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
         Ok(ColumnarValue::Scalar(self.value.clone()))
-    }
-}
-
-/// `if(condition, then, else)`: becomes a CASE.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct If {
-    signature: Signature,
-}
-
-impl If {
-    fn new() -> If {
-        If { signature: Signature::user_defined(Volatility::Immutable) }
-    }
-}
-
-impl ScalarUDFImpl for If {
-    fn name(&self) -> &'static str {
-        "if"
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        Ok(types.get(1).cloned().unwrap_or(DataType::Null))
-    }
-
-    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        let [_, then, otherwise] = types else { return plan_err!("if() takes three arguments, {} given", types.len()) };
-        let Some(common) = comparison_coercion(then, otherwise) else {
-            return plan_err!("if() cannot be {then} and {otherwise} at once");
-        };
-        Ok(vec![DataType::Boolean, common.clone(), common])
-    }
-
-    fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        if args.len() != 3 {
-            return internal_err!("if() with {} arguments", args.len());
-        }
-        let otherwise = args.remove(2);
-        let then = args.remove(1);
-        Ok(ExprSimplifyResult::Simplified(when(args.remove(0), then).otherwise(otherwise)?))
-    }
-
-    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        internal_err!("if() was not turned into CASE")
-    }
-}
-
-/// `year(date)` and the like: become `date_part`.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Part {
-    name: &'static str,
-    signature: Signature,
-}
-
-impl Part {
-    fn new(name: &'static str) -> Part {
-        Part { name, signature: Signature::any(1, Volatility::Immutable) }
-    }
-
-    fn inner(&self, arg: Expr) -> Expr {
-        Expr::ScalarFunction(ScalarFunction::new_udf(date_part(), vec![lit(self.name), arg]))
-    }
-}
-
-impl ScalarUDFImpl for Part {
-    fn name(&self) -> &str {
-        self.name
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Int32)
-    }
-
-    fn simplify(&self, mut args: Vec<Expr>, info: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        let Some(arg) = args.pop() else { return internal_err!("{}() without an argument", self.name) };
-        let text = matches!(
-            arg.get_type(info.schema())?,
-            DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View | DataType::Null
-        );
-        let time = DataType::Timestamp(datafusion::arrow::datatypes::TimeUnit::Microsecond, None);
-        let arg = if text { cast(arg, time) } else { arg };
-        Ok(ExprSimplifyResult::Simplified(cast(self.inner(arg), DataType::Int32)))
-    }
-
-    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        internal_err!("{}() was not turned into date_part()", self.name)
     }
 }
 

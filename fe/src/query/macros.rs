@@ -1,14 +1,15 @@
 //! Functions of MySQL that are told in terms of the engine's: a name, how many arguments, and what it stands for. Part of
 //! [`super::dialect`]'s rewriting. Pure.
 
-use super::shapes::reshape;
+use super::shapes::{reshape, text_of};
 use crate::sql::grammar::Grammar;
-use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr, UnaryOperator, VisitMut, VisitorMut};
+use coffer_table::date_format::with_specifiers;
+use datafusion::sql::sqlparser::ast::{Expr, VisitMut, VisitorMut};
 use datafusion::sql::sqlparser::parser::Parser;
 use std::ops::ControlFlow;
 
-/// `_1` is the first argument. Weeks of `week` begin on Sunday, and the first one is that of the year's first Sunday.
-const MACROS: [(&str, usize, &str); 51] = [
+/// `_1` is the first argument.
+const MACROS: [(&str, usize, &str); 52] = [
     ("date_diff", 3, "timestampdiff(_1, _3, _2)"),
     ("dayname", 1, "date_format(_1, '%W')"),
     ("dayofmonth", 1, "day(_1)"),
@@ -43,12 +44,17 @@ const MACROS: [(&str, usize, &str); 51] = [
         3,
         "(CASE WHEN _1 IS NOT NULL THEN coalesce(array_element(regexp_match(_1, concat('(', _2, ')')), _3 + 1), '') END)",
     ),
+    ("regexp_replace", 3, "regexp_replace(_1, _2, regexp_replacement(_3), 'g')"),
     ("right", 2, "(CASE WHEN _2 > 0 THEN right(_1, _2) WHEN _2 <= 0 AND _1 IS NOT NULL THEN '' END)"),
     ("seconds_add", 2, "time_add(_1, _2, 'SECOND')"),
     ("seconds_diff", 2, "timestampdiff('SECOND', _2, _1)"),
     ("space", 1, "repeat(' ', _1)"),
     ("sqrt", 1, "(CASE WHEN _1 >= 0 THEN sqrt(_1) END)"),
-    ("strcmp", 2, "(CASE WHEN _1 = _2 THEN 0 WHEN _1 < _2 THEN -1 WHEN _1 > _2 THEN 1 END)"),
+    (
+        "strcmp",
+        2,
+        "(CASE WHEN concat(_1) = concat(_2) THEN 0 WHEN concat(_1) < concat(_2) THEN -1 WHEN concat(_1) > concat(_2) THEN 1 END)",
+    ),
     ("strleft", 2, "substr(_1, 1, _2)"),
     ("strright", 2, "(CASE WHEN _2 > 0 THEN right(_1, _2) WHEN _2 <= 0 AND _1 IS NOT NULL THEN '' END)"),
     ("timestamp", 1, "CAST(_1 AS TIMESTAMP(6))"),
@@ -56,12 +62,8 @@ const MACROS: [(&str, usize, &str); 51] = [
     ("to_days", 1, "(datediff(_1, '0001-01-01') + 366)"),
     ("truncate", 2, "trunc(_1, _2)"),
     ("unix_timestamp", 2, "unix_timestamp(str_to_date(_1, _2))"),
-    (
-        "week",
-        1,
-        "CAST(floor((datediff(_1, date_trunc('year', _1)) + 7 - (datediff(_1, '1970-01-04') % 7 + 7) % 7) / 7) AS BIGINT)",
-    ),
     ("weekday", 1, "((datediff(_1, '1970-01-05') % 7 + 7) % 7)"),
+    ("weekofyear", 1, "week(_1, 3)"),
     ("weeks_add", 2, "date_add(_1, _2, 'WEEK')"),
     ("weeks_diff", 2, "timestampdiff('WEEK', _2, _1)"),
     ("weeks_sub", 2, "date_add(_1, -(_2), 'WEEK')"),
@@ -84,10 +86,13 @@ pub(super) fn expand(name: &str, arguments: &[Expr]) -> Option<Expr> {
     match (name, arguments) {
         // A form without a time gives a date.
         ("str_to_date", [_, form]) if !has_time(form) => return filled("date(str_to_date(_1, _2))", arguments),
+        ("str_to_date", [_, form]) if text_of(form).is_some_and(|form| form.contains("%f")) => {
+            return filled("as_datetime6(str_to_date(_1, _2))", arguments);
+        }
         ("field" | "elt", [_, rest @ ..]) if !rest.is_empty() => {
             let case = |at: usize| match name {
                 "field" => format!("WHEN _1 = _{} THEN {}", at + 2, at + 1),
-                _ => format!("WHEN _1 = {} THEN _{}", at + 1, at + 2),
+                _ => format!("WHEN _1 = {} THEN concat(_{})", at + 1, at + 2),
             };
             let cases: Vec<String> = (0..rest.len()).map(case).collect();
             let other = if name == "field" { "ELSE 0 " } else { "" };
@@ -101,8 +106,9 @@ pub(super) fn expand(name: &str, arguments: &[Expr]) -> Option<Expr> {
 
 /// Whether a form of `str_to_date` may have letters of a time.
 fn has_time(form: &Expr) -> bool {
-    let text = form.to_string();
-    !matches!(form, Expr::Value(_)) || "HkhIlisSfprT".chars().any(|letter| text.contains(&format!("%{letter}")))
+    text_of(form)
+        .map(with_specifiers)
+        .is_none_or(|form| "HkhIlisSfprT".chars().any(|letter| form.contains(&format!("%{letter}"))))
 }
 
 /// An expression from its text, with these for `_1` and so on. They never become text themselves: what is written in a
@@ -156,34 +162,6 @@ pub(super) fn together(exprs: &[Expr]) -> Option<Expr> {
     filled(&format!("(CASE WHEN {} THEN struct({}) END)", there.join(" AND "), all.join(", ")), exprs)
 }
 
-/// A condition where a number is summed: 0 or 1.
-pub(super) fn counted(expr: &mut Expr) {
-    let condition = match expr {
-        Expr::BinaryOp { op, .. } => {
-            use datafusion::sql::sqlparser::ast::BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or, Spaceship};
-            matches!(op, And | Or | Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship)
-        }
-        Expr::UnaryOp { op: UnaryOperator::Not, .. }
-        | Expr::IsNull(_)
-        | Expr::IsNotNull(_)
-        | Expr::InList { .. }
-        | Expr::Between { .. }
-        | Expr::Like { .. } => true,
-        Expr::Nested(inner) => return counted(inner),
-        _ => false,
-    };
-    if condition {
-        let inner = Box::new(expr.clone());
-        *expr = Expr::Cast {
-            kind: CastKind::Cast,
-            expr: inner,
-            data_type: DataType::BigInt(None),
-            array: false,
-            format: None,
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,6 +174,6 @@ mod tests {
             let shown = expand(name, &arguments).unwrap_or_else(|| panic!("{text}")).to_string();
             assert!((1..=count).all(|n| shown.contains(&format!("(a{n})"))) && !shown.contains("_1"), "{shown}");
         }
-        assert!(expand("week", &[]).is_none() && expand("nope", &[]).is_none());
+        assert!(expand("weekday", &[]).is_none() && expand("nope", &[]).is_none());
     }
 }

@@ -14,12 +14,15 @@
 
 mod ahead;
 mod assign;
+mod branches;
 mod buckets;
+mod casts;
 mod catalog;
 mod checksum;
 mod clocks;
 mod compare;
 mod conditions;
+pub(crate) mod convert;
 mod date_format;
 mod dialect;
 pub mod encode;
@@ -32,6 +35,7 @@ mod functions;
 mod granted;
 mod groups;
 mod having;
+mod integers;
 mod json;
 mod key_columns;
 mod keys;
@@ -40,6 +44,8 @@ mod lists;
 mod macros;
 mod names;
 mod numbers;
+mod operands;
+mod parts;
 mod pin;
 mod prune;
 #[cfg(test)]
@@ -56,6 +62,7 @@ mod system;
 mod system_tables;
 mod table;
 mod times;
+mod typing;
 mod views;
 mod wildcards;
 mod zone;
@@ -265,13 +272,13 @@ fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError>
     let mut state = SessionStateBuilder::new_with_default_features()
         .with_config(config)
         .with_runtime_env(runtime)
+        .with_analyzer_rules(typing::rules())
         .with_physical_optimizer_rule(Arc::new(SendKeys))
         .with_physical_optimizer_rule(Arc::new(YieldOften))
         .build();
     state.register_udaf(Arc::new(AggregateUDF::from(Checksum::new())))?;
     state.register_expr_planner(Arc::new(Comparisons))?;
     state.register_expr_planner(Arc::new(Division))?;
-    state.register_function_rewrite(Arc::new(Comparisons))?;
     Ok(state)
 }
 

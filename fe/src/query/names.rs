@@ -5,8 +5,9 @@
 //! of an alias of the statement stays; else the first that differs only in ASCII case takes its place. Database and table
 //! names are exact, as everywhere in Coffer. Headings of results show aliases as written and columns as declared.
 
+use super::wildcards::{end_alike, known_as};
 use datafusion::sql::parser::Statement;
-use datafusion::sql::sqlparser::ast::{Expr, Ident, Query, Select, SelectItem, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, Query, Select, SelectItem, VisitMut, VisitorMut};
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
@@ -16,6 +17,8 @@ pub(crate) struct Names {
     exact: HashSet<String>,
     /// By lower-case name.
     folded: HashMap<String, String>,
+    /// The tables of each SELECT around the visited place, outermost first.
+    scopes: Vec<Vec<ObjectName>>,
 }
 
 impl Names {
@@ -39,6 +42,24 @@ impl Names {
         let _ = inner.visit(&mut self);
     }
 
+    /// DataFusion reads `t.k` or `db.t.k` in a subquery as a field of its column `t` or `db`, if there is one, before it looks
+    /// at outer tables. Such a reference is padded to `catalog.db.t.k` with empty names, which no column has, and which
+    /// DataFusion ignores for a table that was named without these parts.
+    fn qualify_outer(&self, parts: &mut Vec<Ident>) {
+        let Some((column, qualifier)) = parts.split_last() else { return };
+        if !qualifier.iter().any(|part| self.exact.contains(&part.value)) {
+            return;
+        }
+        let qualifier = ObjectName::from(qualifier.to_vec());
+        let mut scopes =
+            self.scopes.iter().rev().map(|tables| tables.iter().find(|table| end_alike(table, &qualifier)));
+        if let (Some(None), Some(table)) = (scopes.next(), scopes.flatten().next()) {
+            let padding = (table.0.len()..3).map(|_| Ident::with_quote('`', ""));
+            let named = table.0.iter().filter_map(|part| part.as_ident()).chain([column]).cloned();
+            *parts = padding.chain(named).collect();
+        }
+    }
+
     fn fix(&self, ident: &mut Ident) {
         if !self.exact.contains(&ident.value)
             && let Some(declared) = self.folded.get(&ident.value.to_ascii_lowercase())
@@ -51,6 +72,16 @@ impl Names {
 impl VisitorMut for Names {
     type Break = ();
 
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        self.scopes.push(select.from.iter().flat_map(known_as).collect());
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_select(&mut self, _: &mut Select) -> ControlFlow<()> {
+        self.scopes.pop();
+        ControlFlow::Continue(())
+    }
+
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         match expr {
             Expr::Identifier(ident) => self.fix(ident),
@@ -58,6 +89,7 @@ impl VisitorMut for Names {
                 if let Some(last) = parts.last_mut() {
                     self.fix(last);
                 }
+                self.qualify_outer(parts);
             }
             _ => (),
         }

@@ -1,6 +1,6 @@
 //! Numbers as texts, as MySQL writes them: `format(number, digits)` and `conv(number, from, to)`. Pure.
 
-use super::strings::{number, texts};
+use super::convert::{leading_number, to_text};
 use super::times::shaped;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use datafusion::arrow::datatypes::{DataType, Float64Type, Int64Type};
@@ -67,7 +67,7 @@ impl ScalarUDFImpl for Written {
             (What::Format, [numbers, places]) => formatted(numbers, places)?,
             (What::Conv, [numbers, from, to]) => {
                 let bases = from.as_primitive::<Int64Type>().iter().zip(to.as_primitive::<Int64Type>());
-                let rows = texts(numbers)?;
+                let rows = to_text(numbers, None)?;
                 rows.iter().zip(bases).map(|(text, (from, to))| converted(text?, from?, to?)).collect()
             }
             _ => return internal_err!("{}() with {} arguments", self.name(), arrays.len()),
@@ -86,9 +86,9 @@ fn formatted(numbers: &ArrayRef, places: &ArrayRef) -> Result<StringArray> {
         }
         DataType::Utf8 => {
             let rows = numbers.as_string::<i32>().iter().zip(places);
-            rows.map(|(text, places)| real(number(text?), places?)).collect()
+            rows.map(|(text, places)| real(leading_number(text?), places?)).collect()
         }
-        _ => texts(numbers)?.iter().zip(places).map(|(text, places)| Some(exact(text?, places?))).collect(),
+        _ => to_text(numbers, None)?.iter().zip(places).map(|(text, places)| Some(exact(text?, places?))).collect(),
     })
 }
 

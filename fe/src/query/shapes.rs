@@ -1,10 +1,12 @@
 //! Expressions that MySQL writes in another shape than the engine: `REGEXP`, `SUBSTRING`, times plus intervals, `->`, `MOD()`,
 //! `GROUP_CONCAT`. Part of [`super::dialect`]'s rewriting; what is not understood is left as it is. Pure.
 
+use super::casts::Target;
+use super::convert::MAX_FRACTION;
+use super::parts::is_unit;
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, CastKind, DataType, DuplicateTreatment, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArgumentClause, FunctionArgumentList, FunctionArguments, Ident, Interval, ObjectName, ObjectNamePart,
-    UnaryOperator, Value,
+    BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArgumentList, FunctionArguments, Ident, Interval, ObjectName, ObjectNamePart, UnaryOperator, Value,
 };
 
 /// Units of at least a day: added to a date they give a date.
@@ -38,6 +40,11 @@ pub(super) fn reshape(expr: &mut Expr) {
             }
             _ => None,
         },
+        Expr::Extract { field, expr: time, .. } => {
+            let unit = field.to_string().to_ascii_lowercase();
+            let unit = unit.strip_suffix('s').unwrap_or(&unit);
+            is_unit(unit).then(|| call(unit, vec![taken(time)]))
+        }
         Expr::Function(function) => of_function(function),
         _ => None,
     };
@@ -71,10 +78,11 @@ fn of_function(function: &mut Function) -> Option<Expr> {
             let unit = *DAYS.iter().chain(&TIMES).find(|known| **known == unit)?;
             Some(added(time, count.clone(), unit))
         }
-        ("adddate", [time, days]) => Some(added(time, days.clone(), "DAY")),
-        ("subdate", [time, days]) => Some(added(time, minus(days.clone()), "DAY")),
-        ("now" | "current_timestamp" | "localtime" | "localtimestamp" | "sysdate", [Expr::Value(_)]) => {
-            Some(call("now_exact", Vec::new()))
+        ("date_add" | "adddate", [time, days]) => Some(added(time, days.clone(), "DAY")),
+        ("date_sub" | "subdate", [time, days]) => Some(added(time, minus(days.clone()), "DAY")),
+        ("now" | "current_timestamp" | "localtime" | "localtimestamp" | "sysdate", [Expr::Value(digits)]) => {
+            let digits = digits.to_string().parse::<u8>().ok()?.min(MAX_FRACTION);
+            Some(datetime(call(&format!("now{digits}"), Vec::new()), digits.into()))
         }
         ("unix_timestamp", []) => Some(call("unix_now", Vec::new())),
         ("from_unixtime", [seconds, format]) => {
@@ -103,12 +111,14 @@ fn add(time: &Expr, interval: &Interval, negative: bool) -> Option<Expr> {
 fn added(time: &Expr, count: Expr, unit: &str) -> Expr {
     let days = DAYS.contains(&unit);
     let dated = text_of(time).is_some_and(|text| text.len() <= DATE_LETTERS && !text.contains(':'));
-    let time = if days && dated { cast(time.clone(), DataType::Date) } else { time.clone() };
+    let numbered = matches!(time, Expr::Value(value) if matches!(&value.value, Value::Number(digits, _) if digits.len() <= "YYYYMMDD".len()));
+    let time = if days && (dated || numbered) { cast(time.clone(), DataType::Date) } else { time.clone() };
     let unit = Expr::Value(Value::SingleQuotedString(unit.to_owned()).into());
     call(if days { "date_add" } else { "time_add" }, vec![time, count, unit])
 }
 
-fn text_of(expr: &Expr) -> Option<&str> {
+/// The value of a string literal.
+pub(super) fn text_of(expr: &Expr) -> Option<&str> {
     let Expr::Value(value) = expr else { return None };
     match &value.value {
         Value::SingleQuotedString(text) | Value::DoubleQuotedString(text) => Some(text),
@@ -133,12 +143,9 @@ fn group_concat(function: &mut Function) {
         separator = Value::SingleQuotedString(text.to_owned());
         given.truncate(1);
     }
-    let distinct = list.duplicate_treatment == Some(DuplicateTreatment::Distinct);
     let text = match given.len() {
         0 => return,
-        // What is made distinct has to stay what it is ordered by.
-        1 if distinct => given.remove(0),
-        1 => cast(given.remove(0), DataType::Text),
+        1 => given.remove(0),
         _ => call("concat", given),
     };
     list.clauses.retain_mut(|clause| match clause {
@@ -164,7 +171,8 @@ fn minus(expr: Expr) -> Expr {
     Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(nested(expr)) }
 }
 
-fn number(digits: &str) -> Expr {
+/// A numeric literal.
+pub(super) fn number(digits: &str) -> Expr {
     Expr::Value(Value::Number(digits.to_owned(), false).into())
 }
 
@@ -172,7 +180,18 @@ fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
 }
 
-fn call(name: &str, args: Vec<Expr>) -> Expr {
+/// Move an expression out of its place.
+pub(super) fn taken(expr: &mut Expr) -> Expr {
+    std::mem::replace(expr, Expr::Value(Value::Null.into()))
+}
+
+/// A value as DATETIME(`digits`).
+pub(super) fn datetime(expr: Expr, digits: u64) -> Expr {
+    call(&Target::DateTime(Some(digits.min(MAX_FRACTION.into()) as u8)).name(), vec![expr])
+}
+
+/// A function call.
+pub(super) fn call(name: &str, args: Vec<Expr>) -> Expr {
     let args = args.into_iter().map(unnamed).collect();
     Expr::Function(Function {
         name: ObjectName(vec![ObjectNamePart::Identifier(Ident::new(name))]),

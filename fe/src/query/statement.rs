@@ -3,6 +3,7 @@
 use super::dialect::{BadLiterals, Dual, Functions, Part, Partitions};
 use super::having::Having;
 use super::names::Names;
+use super::operands::Operands;
 use super::pin::Pinned;
 use super::subqueries::Subqueries;
 use super::system::INFORMATION_SCHEMA;
@@ -65,6 +66,7 @@ impl Parsed {
             let _ = inner.visit(&mut Subqueries);
             let _ = inner.visit(&mut Exponents);
             let _ = inner.visit(&mut Functions);
+            let _ = inner.visit(&mut Operands);
         }
         self.statement
     }

@@ -1,25 +1,18 @@
 //! Functions of texts as MySQL has them: `concat` of a NULL is NULL, `substr` counts from the end when the start is
-//! negative, `hex`, and the number that a text begins with. Pure.
+//! negative, `hex`, and the replacement of `regexp_replace`. Pure.
 
-use super::clocks::format_span;
+use super::convert::to_text;
 use super::times::shaped;
-use coffer_table::calendar::{format_date, format_datetime};
-use datafusion::arrow::array::{Array, ArrayRef, AsArray, Float64Array, StringArray};
-use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{
-    DataType, Date32Type, DurationMicrosecondType, Int64Type, TimeUnit, TimestampMicrosecondType,
-};
+use datafusion::arrow::array::{Array, AsArray, StringArray};
+use datafusion::arrow::datatypes::{DataType, Int64Type};
 use datafusion::common::{Result, internal_err, plan_err};
-use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{
-    ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
-};
+use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use std::fmt::Write;
 use std::sync::Arc;
 
 /// The functions.
 pub(super) fn functions() -> impl Iterator<Item = ScalarUDF> {
-    [What::Concat, What::Substr, What::Hex].into_iter().map(function)
+    [What::Concat, What::Substr, What::Hex, What::Replacement].into_iter().map(function)
 }
 
 fn function(what: What) -> ScalarUDF {
@@ -27,30 +20,19 @@ fn function(what: What) -> ScalarUDF {
     ScalarUDF::from(Text { what, aliases: what.aliases(), signature })
 }
 
-/// A text as the DOUBLE that it begins with; 0 when it begins with none.
-pub(super) fn leading_number(text: Expr) -> Expr {
-    Expr::ScalarFunction(ScalarFunction::new_udf(Arc::new(function(What::Number)), vec![text]))
-}
-
-/// A value as MySQL writes it.
-pub(super) fn as_text(value: Expr) -> Expr {
-    Expr::ScalarFunction(ScalarFunction::new_udf(Arc::new(function(What::Concat)), vec![value]))
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum What {
     Concat,
     Substr,
     Hex,
-    /// For arithmetic; has no name in statements.
-    Number,
+    Replacement,
 }
 
 impl What {
     fn aliases(self) -> Vec<String> {
         match self {
             What::Substr => vec!["substring".to_owned()],
-            What::Concat | What::Hex | What::Number => Vec::new(),
+            What::Concat | What::Hex | What::Replacement => Vec::new(),
         }
     }
 }
@@ -68,7 +50,7 @@ impl ScalarUDFImpl for Text {
             What::Concat => "concat",
             What::Substr => "substr",
             What::Hex => "hex",
-            What::Number => "number",
+            What::Replacement => "regexp_replacement",
         }
     }
 
@@ -81,7 +63,7 @@ impl ScalarUDFImpl for Text {
     }
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(if self.what == What::Number { DataType::Float64 } else { DataType::Utf8 })
+        Ok(DataType::Utf8)
     }
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
@@ -89,9 +71,9 @@ impl ScalarUDFImpl for Text {
             (What::Concat, [_, ..]) => Ok(types.to_vec()),
             (What::Substr, [_, _]) => Ok(vec![types[0].clone(), DataType::Int64]),
             (What::Substr, [_, _, _]) => Ok(vec![types[0].clone(), DataType::Int64, DataType::Int64]),
-            (What::Hex, [one]) if one.is_numeric() => Ok(vec![DataType::Int64]),
+            (What::Hex, [one]) if one.is_numeric() || *one == DataType::Boolean => Ok(vec![DataType::Int64]),
             (What::Hex, [DataType::Binary]) => Ok(vec![DataType::Binary]),
-            (What::Hex | What::Number, [_]) => Ok(vec![DataType::Utf8]),
+            (What::Hex | What::Replacement, [_]) => Ok(vec![DataType::Utf8]),
             _ => plan_err!("{}() does not take {} arguments", self.name(), types.len()),
         }
     }
@@ -99,16 +81,13 @@ impl ScalarUDFImpl for Text {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let arrays = ColumnarValue::values_to_arrays(&args.args)?;
         let texts: StringArray = match (self.what, &arrays[..]) {
-            (What::Number, [text]) => {
-                let numbers: Float64Array = text.as_string::<i32>().iter().map(|text| text.map(number)).collect();
-                return shaped(&args.args, Arc::new(numbers));
-            }
+            (What::Replacement, [text]) => text.as_string::<i32>().iter().map(|text| text.map(replacement)).collect(),
             (What::Concat, parts) => {
-                let parts = parts.iter().map(texts).collect::<Result<Vec<_>>>()?;
+                let parts = parts.iter().map(|part| to_text(part, None)).collect::<Result<Vec<_>>>()?;
                 (0..parts[0].len()).map(|row| joined(&parts, row)).collect()
             }
             (What::Substr, [text, start, rest @ ..]) => {
-                let text = texts(text)?;
+                let text = to_text(text, None)?;
                 let starts = start.as_primitive::<Int64Type>();
                 let lengths = rest.first().map(|lengths| lengths.as_primitive::<Int64Type>());
                 let piece = |row: usize| {
@@ -136,29 +115,6 @@ impl ScalarUDFImpl for Text {
     }
 }
 
-/// Values as MySQL writes them.
-pub(super) fn texts(values: &ArrayRef) -> Result<StringArray> {
-    let text = match values.data_type() {
-        DataType::Boolean => cast(&cast(values, &DataType::Int8)?, &DataType::Utf8)?,
-        DataType::Date32 => {
-            let days = values.as_primitive::<Date32Type>().iter();
-            return Ok(days.map(|days| days.map(format_date)).collect());
-        }
-        DataType::Timestamp(_, _) => {
-            let values = cast(values, &DataType::Timestamp(TimeUnit::Microsecond, None))?;
-            let times = values.as_primitive::<TimestampMicrosecondType>().iter();
-            let text = |micros: i64| format_datetime(micros, if micros % 1_000_000 == 0 { 0 } else { 6 });
-            return Ok(times.map(|micros| micros.map(text)).collect());
-        }
-        DataType::Duration(TimeUnit::Microsecond) => {
-            let spans = values.as_primitive::<DurationMicrosecondType>().iter();
-            return Ok(spans.map(|micros| micros.map(format_span)).collect());
-        }
-        _ => cast(values, &DataType::Utf8)?,
-    };
-    Ok(text.as_string::<i32>().clone())
-}
-
 fn joined(parts: &[StringArray], row: usize) -> Option<String> {
     parts.iter().all(|part| !part.is_null(row)).then(|| parts.iter().map(|part| part.value(row)).collect())
 }
@@ -174,12 +130,21 @@ fn part(text: &str, start: i64, length: i64) -> String {
     text.chars().skip(skip).take(length).collect()
 }
 
-/// `12.5e1 apples` is 125, and `apples` 0.
-pub(super) fn number(text: &str) -> f64 {
-    let text = text.trim_start();
-    let is_part = |letter: char| letter.is_ascii_digit() || matches!(letter, '+' | '-' | '.' | 'e' | 'E');
-    let end = text.find(|letter| !is_part(letter)).unwrap_or(text.len());
-    (1..=end).rev().find_map(|end| text[..end].parse().ok()).unwrap_or(0.0)
+/// A replacement in the syntax of DataFusion's `regexp_replace`. In ours `\0` to `\9` are groups and `$` is plain text.
+fn replacement(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    let mut letters = text.chars();
+    while let Some(letter) = letters.next() {
+        let escaped = letter == '\\';
+        match if escaped { letters.next() } else { Some(letter) } {
+            Some(group @ '0'..='9') if escaped => out.extend(['$', '{', group, '}']),
+            Some('$') => out.push_str("$$"),
+            // No group has this name: it expands to nothing, and keeps the backslash apart from a digit after it.
+            Some('\\') => out.push_str("\\${-}"),
+            other => out.extend(other),
+        }
+    }
+    out
 }
 
 fn digits(bytes: &[u8]) -> String {
@@ -204,23 +169,5 @@ mod tests {
         }
         assert_eq!(part("abc", i64::MIN, i64::MAX), "");
         assert_eq!(digits("aé".as_bytes()), "61C3A9");
-    }
-
-    #[test]
-    fn texts_begin_with_numbers() {
-        for (text, expected) in [
-            ("10", 10.0),
-            (" -1.5x", -1.5),
-            ("12.5e1 apples", 125.0),
-            ("1e", 1.0),
-            ("2024-01-31", 2024.0),
-            (".5.5", 0.5),
-            ("apples", 0.0),
-            ("", 0.0),
-            ("+", 0.0),
-            ("nan", 0.0),
-        ] {
-            assert!((number(text) - expected).abs() < f64::EPSILON, "{text}");
-        }
     }
 }

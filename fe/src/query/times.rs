@@ -2,18 +2,17 @@
 //! `date_add` (with `date_sub` and `+ INTERVAL`, which [`super::dialect`] turns into it), `timestampdiff`,
 //! `unix_timestamp`, `from_unixtime`. What lies beyond the calendar is NULL. Pure.
 
+use super::convert::DATETIME;
 use super::errors::to_engine;
 use super::zone::{to_local, to_utc_seconds, zone};
 use coffer_table::calendar::{DAY_US, FIRST_DAY, LAST_DAY, date_of, days_of};
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, Date32Array, Int64Array, TimestampMicrosecondArray};
 use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{DataType, Float64Type, Int64Type, TimeUnit, TimestampMicrosecondType};
+use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type, TimestampMicrosecondType};
 use datafusion::common::{Result, ScalarValue, exec_err, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use std::sync::Arc;
 
-/// The type of DATETIME.
-pub(super) const DATETIME: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 /// Microseconds of a second.
 const SECOND_US: i64 = 1_000_000;
 /// From a Monday to the first day that is counted.
@@ -94,7 +93,7 @@ impl ScalarUDFImpl for Time {
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         let name = self.name();
         let time = |kind: &DataType| {
-            if is_text(kind) || kind.is_temporal() { Ok(DATETIME) } else { plan_err!("{name}() of {kind}: no time") }
+            if is_text(kind) || kind.is_primitive() { Ok(DATETIME) } else { plan_err!("{name}() of {kind}: no time") }
         };
         match (self.what, types) {
             (What::Date | What::UnixTimestamp, [one]) => Ok(vec![time(one)?]),
@@ -106,6 +105,7 @@ impl ScalarUDFImpl for Time {
             (What::DateAdd, [one, _, _]) => Ok(vec![time(one)?, DataType::Int64, DataType::Utf8]),
             (What::TimeAdd, [one, _, _]) => Ok(vec![time(one)?, DataType::Float64, DataType::Utf8]),
             (What::TimestampDiff, [_, one, two]) => Ok(vec![DataType::Utf8, time(one)?, time(two)?]),
+            (What::FromUnixTime, [seconds]) if seconds.is_decimal() => Ok(vec![seconds.clone()]),
             (What::FromUnixTime, [_]) => Ok(vec![DataType::Int64]),
             _ => plan_err!("{name}() does not take these {} arguments", types.len()),
         }
@@ -126,8 +126,10 @@ impl ScalarUDFImpl for Time {
                 Arc::new(micros(times).map(|time| to_utc_seconds(time?, zone)).collect::<Int64Array>())
             }
             (What::FromUnixTime, [seconds]) => {
-                let seconds = seconds.as_primitive::<Int64Type>().iter();
-                let local = seconds.map(|seconds| to_local(seconds?.checked_mul(SECOND_US)?, zone));
+                let micros = cast(seconds, &DataType::Decimal128(18, 6))?;
+                let micros = micros.as_primitive::<Decimal128Type>().iter();
+                let local =
+                    micros.map(|micros| to_local(i64::try_from(micros?).ok().filter(|micros| *micros >= 0)?, zone));
                 Arc::new(local.map(|time| valid(time?)).collect::<TimestampMicrosecondArray>())
             }
             (What::DateTrunc, [one, two]) => {

@@ -32,7 +32,8 @@ pub(super) fn qualifiers(select: &mut Select) -> impl Iterator<Item = &mut Objec
     })
 }
 
-fn known_as(from: &TableWithJoins) -> Vec<ObjectName> {
+/// The names by which columns can refer to the tables of a FROM item.
+pub(super) fn known_as(from: &TableWithJoins) -> Vec<ObjectName> {
     let factors = iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation));
     let names = factors.flat_map(|factor| match factor {
         TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } => {
@@ -45,7 +46,8 @@ fn known_as(from: &TableWithJoins) -> Vec<ObjectName> {
     names.collect()
 }
 
-fn end_alike(one: &ObjectName, other: &ObjectName) -> bool {
+/// Whether two names agree in the parts that both have.
+pub(super) fn end_alike(one: &ObjectName, other: &ObjectName) -> bool {
     let mut parts = one.0.iter().rev().zip(other.0.iter().rev());
     parts.all(|(one, other)| one.as_ident().map(|it| &it.value) == other.as_ident().map(|it| &it.value))
 }

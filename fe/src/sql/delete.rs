@@ -21,10 +21,10 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }
     cursor.need("WHERE")?;
     let mut conditions = vec![condition(cursor)?];
-    while cursor.eat("AND") {
+    while cursor.eat("AND") || cursor.eat_token(&Token::Overlap) {
         conditions.push(condition(cursor)?);
     }
-    if cursor.is("OR") {
+    if cursor.is("OR") || *cursor.peek() == Token::StringConcat {
         return Err(Error::not_supported("OR in the conditions of DELETE is not supported: use one DELETE for each"));
     }
     Ok(Statement::Delete(Box::new(Delete { table, partitions, predicate: Predicate { conditions } })))

@@ -2,10 +2,12 @@
 //!
 //! Text is read as a load file's is. Numbers are brought to the column's type if their value fits; decimals and floating
 //! point numbers are rounded half away from zero to the digits that the column has. Dates and times convert into each
-//! other. Everything converts to text, in the form in which a client sees it. A value that does not fit, a text that is too
+//! other and to numbers such as 20240305. Everything converts to text, in the form in which a client sees it.
+//! A value that does not fit, a text that is too
 //! long and a NULL where none is allowed are errors that name column, value and row.
 
 use crate::error::{Error, Result};
+use crate::query::convert::{MAX_FRACTION, has_date, to_number};
 use crate::query::encode;
 use arrow::array::{
     Array, ArrayRef, AsArray, Date32Array, Float64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
@@ -72,6 +74,10 @@ pub(super) fn convert(array: &ArrayRef, column: &Column, before: u64) -> Result<
                     read(&texts_of(array)?, column, before)?
                 }
                 _ if is_number(array.data_type()) => numbers(array, column.kind)?,
+                _ if has_date(array.data_type()) => {
+                    let fraction = if is_whole(column.kind) { 0 } else { MAX_FRACTION };
+                    numbers(&to_number(array, fraction).map_err(|error| defect(&error))?, column.kind)?
+                }
                 _ => read(&texts_of(array)?, column, before)?,
             };
             all_kept(array, &converted, column, before)?;
@@ -215,7 +221,7 @@ fn all_kept(from: &ArrayRef, to: &ArrayRef, column: &Column, before: u64) -> Res
     )))
 }
 
-fn defect(error: &arrow::error::ArrowError) -> Error {
+fn defect(error: &impl std::fmt::Display) -> Error {
     Error::bug(format!("values of INSERT: {error}"))
 }
 
@@ -299,7 +305,7 @@ mod tests {
                 "'100000' is not a value of type decimal(5,2)",
             ),
             (one(Date32Array::from(vec![i32::MAX]), ColumnType::Date), "is not a value of type date"),
-            (one(Date32Array::from(vec![0]), ColumnType::Int), "'1970-01-01' is not a value of type int"),
+            (one(Date32Array::from(vec![0]), ColumnType::SmallInt), "'1970-01-01' is not a value of type smallint"),
         ];
         for (refused, expected) in cases {
             let error = refused.unwrap_err();
