@@ -139,6 +139,18 @@ pub const MAX_SESSION_VARIABLES: usize = 1_024;
 pub const MAX_PATTERN_BYTES: usize = 1_024;
 /// Warnings kept for SHOW WARNINGS.
 pub const MAX_WARNINGS: usize = 64;
+/// Queries that run at a time on one frontend, each in a worker process.
+pub const MAX_QUERY_WORKERS: usize = 64;
+/// How long a query waits for a worker.
+pub const QUERY_QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Memory of each worker that does not count against `query_memory_mb`: its runtime, function registry and buffers.
+pub const QUERY_WORKER_BASE_BYTES: usize = 32 << 20;
+/// CPU time for planning one query, constant folding included.
+pub const MAX_PLANNING_CPU: Duration = Duration::from_secs(10);
+/// Operators of a logical plan, with views and CTEs expanded.
+pub const MAX_PLAN_NODES: usize = 10_000;
+/// One row of a query result.
+pub const MAX_RESULT_ROW_BYTES: usize = 64 << 20;
 /// Stack of the threads that run queries, for the deepest expression that `sql::depth` lets pass; only what is used takes
 /// memory.
 pub const THREAD_STACK_BYTES: usize = 16 << 20;

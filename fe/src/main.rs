@@ -4,12 +4,17 @@
 use clap::Parser;
 use coffer_fe::arguments::Arguments;
 use coffer_fe::config::Config;
-use coffer_fe::tools;
+use coffer_fe::exec::variables::SERVER_VERSION;
+use coffer_fe::node::Node;
+use coffer_fe::{query, tools};
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::{Error, ErrorKind, Result, telemetry};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    if std::env::args_os().skip(1).eq([query::WORKER_ARGUMENT]) {
+        return query::run_worker(SERVER_VERSION).map_or_else(|error| failed(&error, 1), |()| ExitCode::SUCCESS);
+    }
     let arguments = Arguments::parse();
     let tool = arguments.tool.clone();
     match (arguments.config(), tool) {
@@ -33,7 +38,7 @@ fn serve(config: Config) -> Result<()> {
     let shutdown = Shutdown::new();
     let ended = runtime.block_on(async {
         shutdown.on_signals()?;
-        coffer_fe::node::run(config, shutdown).await
+        Node::bind(config).await?.with_query_workers().serve(shutdown).await
     });
     // File work that still blocks a thread must not keep the process.
     runtime.shutdown_background();

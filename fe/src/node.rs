@@ -38,6 +38,7 @@ pub struct Node {
     mysql: TcpListener,
     http: TcpListener,
     grpc: TcpListener,
+    query_workers: bool,
 }
 
 /// What runs beside the services.
@@ -60,7 +61,13 @@ impl Node {
         let mysql = listen("mysql_listen", &mut config.mysql_listen).await?;
         let http = listen("http_listen", &mut config.http_listen).await?;
         let grpc = listen("grpc_listen", &mut config.grpc_listen).await?;
-        Ok(Node { config, mysql, http, grpc })
+        Ok(Node { config, mysql, http, grpc, query_workers: false })
+    }
+
+    /// Run queries in child processes of this executable. Its `main` must call [`crate::query::run_worker`] when the only
+    /// argument is [`crate::query::WORKER_ARGUMENT`].
+    pub fn with_query_workers(self) -> Node {
+        Node { query_workers: true, ..self }
     }
 
     /// The settings, with real ports.
@@ -70,14 +77,14 @@ impl Node {
 
     /// Serve until `shutdown` begins or the metadata log fails.
     pub async fn serve(self, shutdown: Shutdown) -> Result<()> {
-        let Node { config, mysql, http, grpc } = self;
+        let Node { config, mysql, http, grpc, query_workers } = self;
         let config = Arc::new(config);
         // Joining may take a while, and ends when nobody needs it any more.
         let meta = match shutdown.token().run_until_cancelled(Meta::take_part(opening(&config))).await {
             Some(meta) => meta?,
             None => return Ok(()),
         };
-        let parts = start(meta.clone(), Arc::clone(&config), &shutdown)?;
+        let parts = start(meta.clone(), Arc::clone(&config), query_workers, &shutdown)?;
         tracing::info!(
             mysql = %config.mysql_listen,
             http = %config.http_listen,
@@ -106,7 +113,7 @@ fn opening(config: &Config) -> Opening {
     }
 }
 
-fn start(meta: Meta, config: Arc<Config>, shutdown: &Shutdown) -> Result<Parts> {
+fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdown) -> Result<Parts> {
     let backends = backends::start(meta.clone(), Arc::clone(&config), shutdown.clone());
     custody::begin(&meta, backends.vault())?;
     shutdown.spawn(custody::follow(meta.clone(), backends.clone(), shutdown.clone()));
@@ -118,7 +125,8 @@ fn start(meta: Meta, config: Arc<Config>, shutdown: &Shutdown) -> Result<Parts> 
     let login = Login::new(meta.clone(), metrics.clone(), audit.clone());
     let front = (login.clone(), audit.clone());
     let loads = load::start(meta.clone(), backends.clone(), Arc::clone(&config), front, shutdown.clone());
-    let engine = Engine::new(meta.clone(), backends.clone(), &config)?;
+    let new_engine = if query_workers { Engine::with_workers } else { Engine::new };
+    let engine = new_engine(meta.clone(), backends.clone(), &config)?;
     let jobs = job::start(meta.clone(), backends.clone(), Arc::clone(&config), shutdown.clone());
     shutdown.spawn(raft::membership::supervise(meta.clone(), shutdown.clone()));
     shutdown.spawn(raft::upgrade::supervise(meta.clone(), shutdown.clone()));

@@ -2,7 +2,7 @@
 //!
 //! The client asks, the server answers, strictly in turn. Between two commands the connection may be ended by the
 //! server (idle too long, shutting down); a command that has begun is finished first. Of a failing socket nothing is
-//! told to anybody: the session is dropped, and what its last statement decided stands. A statement that only reads is
+//! told to anybody: the session is dropped, and what its last statement decided stands. A statement that the session may abandon is
 //! given up as soon as its client is gone.
 
 use crate::command::Command;
@@ -16,7 +16,7 @@ use crate::handshake::{Response, STATUS_MORE_RESULTS, capability};
 use crate::options::{Peer, ServerOptions};
 use crate::packet::{Wire, WireError};
 use crate::reply::{Form, Format};
-use crate::session::{Done, Reply, Service, Session};
+use crate::session::{Done, Prepared, Reply, Service, Session};
 use crate::split;
 use crate::statements::Statements;
 use crate::{column::Column, lenenc::Malformed};
@@ -191,7 +191,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             Command::Quit => return Ok(Next::Leave),
             Command::ChangeUser(rest) => return self.change_user(rest).await,
             Command::Query(sql) => self.query(sql).await?,
-            Command::Prepare(sql) => self.prepare(sql).await,
+            Command::Prepare(sql) => self.prepare(sql).await?,
             Command::Execute { statement, cursor, arguments } => self.execute(statement, cursor, arguments).await?,
             Command::Fetch { statement, rows } => self.fetch(statement, rows).await?,
             Command::SendLongData { statement, parameter, data } => self.statements.append(statement, parameter, data),
@@ -270,20 +270,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         }
     }
 
-    async fn prepare(&mut self, sql: &[u8]) {
-        if let Err(error) = self.try_prepare(sql).await {
+    async fn prepare(&mut self, sql: &[u8]) -> Result<(), WireError> {
+        let outcome = match single_statement(sql) {
+            Ok(sql) => {
+                let prepared = self.wire.attend(self.session.may_abandon(sql), self.session.prepare(sql)).await?;
+                prepared.and_then(|prepared| self.put_prepared(sql, &prepared))
+            }
+            Err(error) => Err(error),
+        };
+        if let Err(error) = outcome {
             self.put_result(Err(error));
         }
+        Ok(())
     }
 
-    async fn try_prepare(&mut self, sql: &[u8]) -> Result<(), ServerError> {
-        let parts = split::statements(utf8(sql)?);
-        let sql = match parts[..] {
-            [] => return Err(EMPTY_QUERY.error("Query was empty")),
-            [sql] => sql,
-            _ => return Err(SYNTAX.error("You have an error in your SQL syntax: only one statement can be prepared")),
-        };
-        let prepared = self.session.prepare(sql).await?;
+    fn put_prepared(&mut self, sql: &str, prepared: &Prepared) -> Result<(), ServerError> {
         let columns = u16::try_from(prepared.columns.len())
             .map_err(|_| NOT_SUPPORTED.error("a result of more than 65535 columns is not supported"))?;
         let id = self.statements.insert(sql, prepared.params)?;
@@ -385,6 +386,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         self.session = session;
         self.statements.clear();
         Ok(Next::Command)
+    }
+}
+
+fn single_statement(sql: &[u8]) -> Result<&str, ServerError> {
+    match split::statements(utf8(sql)?)[..] {
+        [] => Err(EMPTY_QUERY.error("Query was empty")),
+        [sql] => Ok(sql),
+        _ => Err(SYNTAX.error("You have an error in your SQL syntax: only one statement can be prepared")),
     }
 }
 

@@ -1,6 +1,7 @@
-//! Cuts a text into its statements at each `;` that is neither quoted nor in a comment.
+//! Cuts a text into its statements at each `;` that is neither quoted nor in a comment, and a list of rows into chunks.
 
 use crate::lex::{Lexer, Piece};
+use std::ops::Range;
 
 /// Statements that one text may have.
 pub const MAX_STATEMENTS: usize = 65_536;
@@ -27,6 +28,41 @@ pub fn statements(sql: &str) -> Vec<&str> {
     found
 }
 
+/// The length of `sql` with each quoted string and each comment counted as one byte: an upper bound of its tokens.
+pub fn unquoted_len(sql: &str) -> usize {
+    let executable = |range: &Range<usize>| sql.as_bytes()[range.clone()].starts_with(b"/*!");
+    Lexer::new(sql).map(|(_, range)| if executable(&range) { range.len() } else { 1 }).sum()
+}
+
+/// Cuts `(...), ROW(...), ...` into chunks of whole rows. A chunk ends once it has `rows` rows or `bytes` bytes. `None`
+/// when the text is anything but such a list.
+pub fn row_chunks(list: &str, rows: usize, bytes: usize) -> Option<Vec<Range<usize>>> {
+    let mut chunks = Vec::new();
+    let (mut start, mut count, mut depth, mut after_row) = (0, 0, 0_usize, false);
+    for (piece, range) in Lexer::new(list) {
+        match piece {
+            Piece::Nothing => {}
+            Piece::Byte(b'(') if !after_row => depth += 1,
+            Piece::Byte(b')') => {
+                depth = depth.checked_sub(1)?;
+                after_row = depth == 0;
+            }
+            _ if depth > 0 => {}
+            Piece::Byte(b',') if after_row => {
+                (count, after_row) = (count + 1, false);
+                if count >= rows || range.start - start >= bytes {
+                    chunks.push(start..range.start);
+                    (start, count) = (range.end, 0);
+                }
+            }
+            Piece::Byte(letter) if !after_row && b"ROWrow".contains(&letter) => {}
+            _ => return None,
+        }
+    }
+    chunks.push(start..list.len());
+    after_row.then_some(chunks)
+}
+
 fn push<'a>(found: &mut Vec<&'a str>, content: bool, part: &'a str) {
     if content {
         found.push(part.trim_matches(|c: char| c.is_ascii_whitespace()));
@@ -37,6 +73,17 @@ fn push<'a>(found: &mut Vec<&'a str>, content: bool, part: &'a str) {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn lists_are_cut_between_rows_only() {
+        let list = r"(1, '),(\''),ROW(f(2, 3)) /* , */,(4)";
+        let cut = |rows, bytes| row_chunks(list, rows, bytes).unwrap().into_iter().map(|range| &list[range]);
+        assert!(cut(9, 1).eq([r"(1, '),(\'')", "ROW(f(2, 3)) /* , */", "(4)"]));
+        assert!(cut(2, 99).eq([r"(1, '),(\''),ROW(f(2, 3)) /* , */", "(4)"]));
+        for other in ["", "(1),", "(1) (2)", "(1), (2", "(1))", "(1), (2) LIMIT 1", "(1) UNION VALUES (2)"] {
+            assert_eq!(row_chunks(other, 1, 1), None, "{other}");
+        }
+    }
 
     #[test]
     fn statements_end_at_semicolons_outside_of_quotes_and_comments() {

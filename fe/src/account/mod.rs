@@ -172,7 +172,7 @@ impl NewPassword {
 }
 
 /// Whom a question is about: a session, or a request over HTTP.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Who {
     /// The user, as authenticated.
     pub user: String,

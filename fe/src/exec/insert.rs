@@ -5,6 +5,8 @@
 //! the transaction commits by the same rules as any load. Whatever fails before the commit aborts it, also a client that
 //! goes away, so that a failed INSERT leaves nothing. A crash of this process leaves a transaction that its deadline
 //! aborts.
+//!
+//! A long list of VALUES is parsed and sent chunk by chunk, so that its syntax tree never exists as a whole.
 
 mod convert;
 mod literals;
@@ -12,9 +14,10 @@ mod literals;
 use crate::error::{Error, Result, unknown_column};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
-use crate::exec::query::caller;
+use crate::exec::query::{caller, parsing};
 use crate::exec::session::Session;
 use crate::load::{Begin, Loads};
+use crate::query::{Caller, Engine};
 use crate::sql::ast::Insert;
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::ipc::writer::StreamWriter;
@@ -25,8 +28,9 @@ use coffer_proto::v1;
 use coffer_proto::v1::ingest_message::Kind;
 use coffer_proto::v1::tablets_client::TabletsClient;
 use coffer_stdx::ErrorKind;
+use coffer_stdx::time::now_ms;
 use coffer_table::{ColumnType, Schema};
-use convert::{Filler, convert};
+use convert::{Filler, convert, default_text};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use literals::{Literals, as_texts};
@@ -39,6 +43,11 @@ use tokio_stream::wrappers::ReceiverStream;
 const IN_FLIGHT: usize = 2;
 /// Largest batch on the wire; larger ones are split between rows.
 const BATCH_BYTES: usize = 4 << 20;
+/// Text of VALUES that is parsed at a time, rounded up to whole rows.
+const CHUNK_BYTES: usize = 32 << 10;
+/// The widest fixed-size value.
+const CELL_BYTES: usize = 16;
+const VALUES: &str = "VALUES";
 const COLUMN_TWICE: u16 = 1110;
 const COLUMN_COUNT: u16 = 1136;
 const NO_DEFAULT: u16 = 1364;
@@ -52,12 +61,19 @@ pub async fn insert(context: &Context, session: &Session, insert: Insert) -> Res
         let (database, table) = state.table(&insert.table, session.database.as_deref())?;
         Ok::<_, Error>((database.name.clone(), table.name.clone(), Arc::new(table.schema.clone())))
     })?;
-    let rows = rows(context, session, &insert, (&table, &schema)).await?;
+    let reader = Reader {
+        engine: context.engine.clone(),
+        caller: caller(session),
+        now_ms: now_ms(),
+        table: table.clone(),
+        schema: Arc::new(with_fixed_defaults(&schema)),
+        named: insert.columns,
+    };
+    let rows = Arc::new(reader).rows(insert.source).await?;
     let label = insert.label.unwrap_or_else(|| format!("insert_{}", uuid::Uuid::new_v4().simple()));
     let timeout_s = session.variables.get("insert_timeout").and_then(|value| value.parse().ok()).unwrap_or(0);
     let begin = Begin { database, table, label: label.clone(), timeout_s };
-    let plan = context.loads.begin(&begin).await?;
-    let guard = Guard { loads: context.loads.clone(), id: TransactionId(plan.transaction_id), armed: true };
+    let (plan, guard) = Guard::begin(context.loads.clone(), begin).await?;
     let finished = match load(context, plan, rows, &schema).await {
         Ok(request) => context.loads.finish(&request).await.map(|visible| (request, visible)),
         Err(error) => Err(error),
@@ -68,33 +84,107 @@ pub async fn insert(context: &Context, session: &Session, insert: Insert) -> Res
     Ok(Answer::affected(request.rows, info))
 }
 
-/// The rows to insert: literals as they are, anything else from the query engine.
-async fn rows(
-    context: &Context,
-    session: &Session,
-    insert: &Insert,
-    (table, schema): (&str, &Arc<Schema>),
-) -> Result<Rows> {
-    let source = insert.source.clone();
-    let literals = blocking(move || Ok(Literals::of(&source))).await?;
-    if let Some(literals) = literals {
-        let origins = origins(schema, table, &insert.columns, literals.width())?;
-        let schema = Arc::clone(schema);
-        let batches = blocking(move || literals.batches(&schema, &origins)).await?;
-        return Ok(futures::stream::iter(batches.into_iter().map(Ok)).boxed());
+/// The schema with CURRENT_TIMESTAMP evaluated, so that all chunks get the same time.
+fn with_fixed_defaults(schema: &Schema) -> Schema {
+    let mut fixed = schema.clone();
+    fixed.columns.iter_mut().for_each(|column| column.default = default_text(column));
+    fixed
+}
+
+/// Turns the source of an INSERT into rows of its table.
+struct Reader {
+    engine: Engine,
+    caller: Caller,
+    now_ms: u64,
+    table: String,
+    schema: Arc<Schema>,
+    /// The statement's column list.
+    named: Vec<String>,
+}
+
+/// A parsed chunk of the source.
+enum Chunk {
+    Literals(Vec<RecordBatch>),
+    Query(String),
+}
+
+impl Reader {
+    /// The first chunk is read at once, so that most mistakes are reported before a transaction is opened.
+    async fn rows(self: Arc<Self>, source: String) -> Result<Rows> {
+        let step = self.rows_at_a_time();
+        let mut chunks = blocking(move || Ok(chunks(source, step))).await?;
+        let first = self.read(chunks.next().unwrap_or_default(), 0).await?;
+        let rows = futures::stream::try_unfold(
+            (self, chunks, first, 0),
+            |(reader, mut chunks, mut rows, before)| async move {
+                loop {
+                    if let Some(batch) = rows.try_next().await? {
+                        let before = before + batch.num_rows() as u64;
+                        return Ok(Some((batch, (reader, chunks, rows, before))));
+                    }
+                    let Some(chunk) = chunks.next() else { return Ok(None) };
+                    rows = reader.read(chunk, before).await?;
+                }
+            },
+        );
+        Ok(rows.boxed())
     }
-    let (text, kinds) = (insert.source.clone(), kinds(schema, &insert.columns));
-    let values = blocking(move || Ok(as_texts(&text, &kinds))).await?;
-    let source = context.engine.query(&caller(session), values.as_deref().unwrap_or(&insert.source)).await?;
-    let origins = origins(schema, table, &insert.columns, source.columns.len())?;
-    let columns = Arc::new(Columns::new(schema, &origins)?);
-    let mut before = 0;
-    let rows = source.into_batches().and_then(move |batch| {
-        let (columns, first) = (Arc::clone(&columns), before);
-        before += batch.num_rows() as u64;
-        blocking(move || columns.rows(&batch, first))
-    });
-    Ok(rows.boxed())
+
+    /// How many rows fit a batch once the columns that the source leaves out are filled in.
+    fn rows_at_a_time(&self) -> usize {
+        let cells =
+            self.schema.columns.iter().map(|column| CELL_BYTES + column.default.as_ref().map_or(0, String::len));
+        BATCH_BYTES.div_ceil(cells.sum::<usize>().max(1))
+    }
+
+    /// The rows of one chunk. `before` counts the rows of earlier chunks, for messages.
+    async fn read(self: &Arc<Self>, text: String, mut before: u64) -> Result<Rows> {
+        let reader = Arc::clone(self);
+        let query = match parsing(text.len(), move || reader.parse(text, before)).await? {
+            Chunk::Literals(batches) => return Ok(futures::stream::iter(batches).map(Ok).boxed()),
+            Chunk::Query(query) => query,
+        };
+        let source = self.engine.query_at(&self.caller, &query, self.now_ms).await?;
+        let origins = origins(&self.schema, &self.table, &self.named, source.columns.len())?;
+        let columns = Arc::new(Columns::new(&self.schema, &origins)?);
+        let rows = source.into_slices(self.rows_at_a_time()).and_then(move |batch| {
+            let (columns, first) = (Arc::clone(&columns), before);
+            before += batch.num_rows() as u64;
+            blocking(move || columns.rows(&batch, first))
+        });
+        Ok(rows.boxed())
+    }
+
+    fn parse(&self, text: String, before: u64) -> Result<Chunk> {
+        crate::sql::check_cost(&text)?;
+        let Some(literals) = Literals::of(&text) else {
+            return Ok(Chunk::Query(as_texts(&text, &kinds(&self.schema, &self.named)).unwrap_or(text)));
+        };
+        let origins = origins(&self.schema, &self.table, &self.named, literals.width())?;
+        literals
+            .batches(&self.schema, &origins)
+            .map(Chunk::Literals)
+            .map_err(|error| renumbered(&error, before).unwrap_or(error))
+    }
+}
+
+/// A plain list of VALUES as several lists of at most `rows` rows; any other source as it is.
+fn chunks(source: String, rows: usize) -> Box<dyn Iterator<Item = String> + Send> {
+    let list = source.split_at_checked(VALUES.len()).filter(|(word, _)| word.eq_ignore_ascii_case(VALUES));
+    match list.and_then(|(_, list)| coffer_mysql::split::row_chunks(list, rows, CHUNK_BYTES)) {
+        Some(ranges) => {
+            Box::new(ranges.into_iter().map(move |range| format!("{VALUES} {}", &source[VALUES.len()..][range])))
+        }
+        None => Box::new(std::iter::once(source)),
+    }
+}
+
+/// An error that ends with a row number within a chunk, with the number within the statement instead.
+fn renumbered(error: &Error, before: u64) -> Option<Error> {
+    let (text, end) = error.message().rsplit_once("row ")?;
+    let digits = end.trim_end_matches(')');
+    let row = before + digits.parse::<u64>().ok()?;
+    Some(Error::new(error.kind(), format!("{text}row {row}{}", &end[digits.len()..])).numbered(error.number()))
 }
 
 /// The types of the columns that the values of a source row are for.
@@ -147,6 +237,16 @@ struct Guard {
 }
 
 impl Guard {
+    /// Open the transaction in a task of its own, so that it gets its guard even if the client leaves meanwhile.
+    async fn begin(loads: Loads, begin: Begin) -> Result<(v1::LoadPlan, Guard)> {
+        let task = tokio::spawn(async move {
+            let plan = loads.begin(&begin).await?;
+            let guard = Guard { loads, id: TransactionId(plan.transaction_id), armed: true };
+            Ok((plan, guard))
+        });
+        task.await.map_err(|error| Error::bug(format!("INSERT: {error}")))?
+    }
+
     async fn settle<T>(mut self, result: Result<T>) -> Result<T> {
         self.armed = false;
         if let Err(error) = &result

@@ -1,16 +1,41 @@
 //! SELECT, EXPLAIN and the like: handed to the query engine with what the session says.
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::privilege;
 use crate::exec::session::Session;
 use crate::exec::variables;
 use crate::query::Caller;
+use crate::sql::{self, ast::Statement};
 use coffer_mysql::Column;
+use tokio::sync::Semaphore;
 
 /// The table whose rows only the session layer knows.
 const PROCESSLIST: &str = "processlist";
+
+/// Longer texts take turns to be parsed, because a syntax tree is several hundred times as large as its text.
+const SHORT_TEXT_BYTES: usize = 4 << 10;
+static LONG_PARSES: Semaphore = Semaphore::const_new(4);
+
+/// Parse a statement without holding up the threads that run Raft and other connections.
+pub(crate) async fn parse(text: &str) -> Result<Statement> {
+    let text = text.to_owned();
+    parsing(text.len(), move || sql::parse(&text)).await
+}
+
+/// Run `work`, which parses so many bytes of SQL, on a blocking thread.
+pub(super) async fn parsing<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let turn = if bytes > SHORT_TEXT_BYTES { LONG_PARSES.acquire().await.ok() } else { None };
+    let task = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    task.await.map_err(|error| Error::bug(format!("parse a statement: {error}")))?
+}
 
 /// SELECT.
 pub async fn query(context: &Context, session: &Session, sql: &str) -> Result<Answer> {

@@ -25,7 +25,6 @@ use crate::error::{Error, Result};
 use crate::exec::{self, Answer, Context, Session, Unclear, privilege};
 use crate::limits;
 use crate::raft::Leader;
-use crate::sql;
 use crate::sql::ast::Statement;
 use coffer_mysql::Column;
 use patience::Patience;
@@ -86,7 +85,7 @@ async fn catch_up(context: &Context, session: &Session) -> Result<()> {
 /// The columns that the answer to a statement will have; none when it has no rows. What is not a query tells its columns only
 /// when it runs; so it does, unless it changes something.
 pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Result<Vec<Column>> {
-    let statement = sql::parse(text)?;
+    let statement = exec::query::parse(text).await?;
     match &statement {
         Statement::Query(query) => {
             if place::of(&statement) == Place::Reader {

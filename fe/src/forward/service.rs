@@ -40,7 +40,7 @@ impl Service {
         if self.context.meta.leader() != Leader::Here {
             return (Tried::NotBegun(Error::not_leader("this frontend does not lead")), false);
         }
-        let statement = match sql::parse(&request.statement) {
+        let statement = match exec::query::parse(&request.statement).await {
             Ok(statement) => statement,
             Err(error) => return (Tried::Answered(Err(error)), false),
         };

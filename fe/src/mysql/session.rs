@@ -32,7 +32,7 @@ pub(super) struct Conversation {
     limit: Limit,
     /// Its number in the list of processes.
     number: u64,
-    /// A read without an answer yet, and when it began: its client may leave meanwhile.
+    /// A statement without an answer yet, and when it began: its client may leave meanwhile.
     unanswered: Option<(String, Instant)>,
 }
 
@@ -98,7 +98,7 @@ impl Conversation {
         // Before KILL can find it.
         let interrupted = Arc::clone(&self.interrupt).notified_owned();
         self.begin(text);
-        let statement = match sql::parse(text) {
+        let statement = match exec::query::parse(text).await {
             Ok(statement) => statement,
             Err(error) => {
                 self.session.warnings.clear();
@@ -234,7 +234,7 @@ fn note(context: &Context, session: &Session, (sql, took): (&str, Duration), (er
 
 /// Whether an error comes back whatever the values are.
 fn is_sure(kind: ErrorKind) -> bool {
-    matches!(kind, ErrorKind::Unavailable | ErrorKind::NotFound | ErrorKind::Denied)
+    matches!(kind, ErrorKind::Unavailable | ErrorKind::NotFound | ErrorKind::Denied | ErrorKind::Limit)
 }
 
 fn interrupted_error() -> Error {
@@ -280,7 +280,7 @@ impl coffer_mysql::Session for Conversation {
     }
 
     fn may_abandon(&self, sql: &str) -> bool {
-        sql::reads_only(sql)
+        sql::stops_with_client(sql)
     }
 
     fn idle_timeout(&self) -> Option<Duration> {

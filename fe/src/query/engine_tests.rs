@@ -3,7 +3,9 @@
 use super::sample::Memory;
 use super::*;
 use crate::account::{AccountName, Digests, Grantee, Privilege, Scope};
+use crate::config::Config;
 use crate::meta::command::{AccountChange, Command, NewPartition, NewTable, Outcome};
+use crate::raft::Meta;
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId, TransactionId};
 use coffer_stdx::ErrorKind;
 use coffer_table::{Bound, ColumnType, KeyRange, Scalar, Schema};
@@ -88,6 +90,11 @@ fn rows(ids: &[Option<i32>], names: &[&str]) -> RecordBatch {
     let id = Arc::new(Int32Array::from(ids.to_vec())) as ArrayRef;
     let name = Arc::new(StringArray::from(names.to_vec())) as ArrayRef;
     RecordBatch::try_from_iter_with_nullable([("id", id, true), ("Name", name, true)]).unwrap()
+}
+
+fn executor(engine: &Engine) -> &Executor {
+    let engine::Runner::InProcess(executor) = &engine.runner else { panic!("the engine uses workers") };
+    executor
 }
 
 fn root() -> Who {
@@ -293,7 +300,11 @@ async fn a_statement_sees_its_own_tables_whatever_others_ask() {
     let (engine, _, meta) = engine().await;
     let plan = |caller: Caller| {
         let engine = &engine;
-        async move { engine.plan(&caller, statement::parse("SELECT count(*) FROM t").unwrap()).await }
+        async move {
+            let request = Request::new(&caller, "SELECT count(*) FROM t", 0);
+            let parsed = statement::parse(&request.sql).unwrap();
+            executor(engine).plan(&request, engine.snapshot(&caller).as_ref(), parsed).await
+        }
     };
     let (first, _) = plan(caller()).await.unwrap();
     let before = first.catalog(CATALOG).unwrap();
@@ -513,10 +524,10 @@ async fn an_endless_query_leaves_others_alone_and_ends_when_nobody_waits_for_it(
         running.push(engine.query(&caller, &endless).await.unwrap());
     }
     assert_eq!(one(&engine, "SELECT 1").await, "1");
-    assert!(engine.lane.tasks() >= 8);
+    assert!(executor(&engine).lane.tasks() >= 8);
     drop(running);
     let ended = async {
-        while engine.lane.tasks() > 0 {
+        while executor(&engine).lane.tasks() > 0 {
             tokio::task::yield_now().await;
         }
     };

@@ -16,6 +16,9 @@ const UNKNOWN_EXPRESSION: &str = "Unsupported ast node in sqltorel";
 /// How it complains of a subquery that it could not make a join of.
 const SUBQUERY_WITHIN: &str = "logical expression ScalarSubquery";
 
+/// How functions and Arrow report that the strings of one array pass 2 GiB.
+const STRING_OVERFLOWS: [&str; 3] = ["string size overflow", "offset overflow", "Offset overflow"];
+
 fn subquery_not_supported() -> Error {
     Error::not_supported(
         "a subquery that uses columns of the statement around it is not supported here: it may compare them with = in its \
@@ -34,6 +37,12 @@ pub(crate) fn from_engine(error: &DataFusionError) -> Error {
     if root.message().contains(SUBQUERY_OF_VALUES) {
         return Error::not_supported(
             "a subquery is not supported in VALUES: write SELECT, as in INSERT INTO t SELECT ...",
+        );
+    }
+    if STRING_OVERFLOWS.iter().any(|text| root.message().contains(text)) {
+        return Error::limit(
+            "the query needs too much memory: the strings of one column exceed the limit of 2 GiB per batch of rows, which \
+             applies in addition to query_memory_mb; use shorter values",
         );
     }
     match root {
@@ -63,9 +72,10 @@ pub(crate) fn from_engine(error: &DataFusionError) -> Error {
         }
         DataFusionError::NotImplemented(text) if text.contains(SUBQUERY_WITHIN) => subquery_not_supported(),
         DataFusionError::NotImplemented(text) => Error::not_supported(format!("{} (not supported)", clean(text))),
-        DataFusionError::ResourcesExhausted(text) => {
-            Error::limit(format!("the query needs too much memory: {}", clean(text)))
-        }
+        DataFusionError::ResourcesExhausted(text) => Error::limit(format!(
+            "the query needs too much memory for the limit query_memory_mb; process fewer rows or raise it: {}",
+            clean(text)
+        )),
         DataFusionError::IoError(cause) => Error::new(ErrorKind::Unavailable, format!("query: {cause}")),
         DataFusionError::Internal(text) => Error::bug(format!("query: {}", clean(text))),
         DataFusionError::ExecutionJoin(cause) if cause.is_cancelled() => Error::cancelled("the query was cancelled"),

@@ -27,6 +27,12 @@ use tokio::task::AbortHandle;
 
 /// Batches that wait for the client.
 const BATCHES_AHEAD: usize = 2;
+/// Threads for spill files and name resolution.
+const BLOCKING_THREADS: usize = 16;
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
 
 /// The threads of queries. Dropping it cuts off what still runs there.
 #[derive(Debug)]
@@ -40,11 +46,27 @@ impl Lane {
     pub(super) fn new() -> Result<Lane> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
+            .worker_threads(cores())
+            .max_blocking_threads(BLOCKING_THREADS)
             .thread_name("query")
             .thread_stack_size(limits::THREAD_STACK_BYTES)
             .build()
             .map_err(|error| Error::limit(format!("start the threads of queries: {error}")))?;
         Ok(Lane { handle: runtime.handle().clone(), runtime: Some(runtime) })
+    }
+
+    /// The address space that the stacks of a lane's threads take at most.
+    pub(super) fn stack_bytes() -> usize {
+        (cores() + BLOCKING_THREADS) * limits::THREAD_STACK_BYTES
+    }
+
+    /// Wait until no thread computes.
+    pub(super) async fn idle(&self) {
+        let metrics = self.handle.metrics();
+        // The count is odd while a thread is parked.
+        while (0..metrics.num_workers()).any(|thread| metrics.worker_park_unpark_count(thread).is_multiple_of(2)) {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
     }
 
     /// Where to plan and start queries.

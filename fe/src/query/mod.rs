@@ -3,14 +3,17 @@
 //! One look at the replicated state pins every table of the statement at its visible version ([`pin`]); the engine plans
 //! against those ([`catalog`], [`table`]); scans leave out partitions that the conditions exclude ([`prune`]), spread over
 //! living replicas ([`assign`]) and stream from backends ([`fetch`], [`source`]), which leave out rows that the conditions
-//! ([`conditions`]) or a join ([`keys`]) exclude; rows are written as MySQL knows them ([`encode`]). Joins, sorts and groups run in this process, on threads of their
-//! own ([`lane`]), in a bounded memory pool, and spill to the temporary directory.
+//! ([`conditions`]) or a join ([`keys`]) exclude; rows are written as MySQL knows them ([`encode`]).
+//!
+//! The [`Engine`] gives each statement to an [`Executor`], normally in a [`worker`] process whose memory and planning time
+//! are limited. Sorts and aggregates spill to the temporary directory; hash joins and windows must fit in memory.
 //!
 //! Nothing durable is written here; a crash ends the queries that run.
 //!
 //! Modules, bottom to top: `errors`, `shapes`, `macros`, `groups`, `subqueries`, `dialect`, `having`, `wildcards`, `zone`, `times`, `clocks`, `strings`, `compare`, `numbers`, `json`, `granted`, `pin`, `key_columns`, `lists`, `prune`, `buckets`, `names`, `checksum`, `date_format`,
 //! `encode`, `lane` | `source`, `assign`, `conditions` | `keys` |
-//! `fetch`, `facts` | `scan` | `ahead`, `table` | `system_tables`, `system`, `catalog` | this file with `functions`, `views`, `stream`.
+//! `fetch`, `facts` | `scan` | `ahead`, `table` | `system_tables`, `system`, `catalog` | this file with `functions`, `views`, `stream`,
+//! `lookup`, `plan_size`, `sizing` | `worker` | `engine`.
 
 mod ahead;
 mod assign;
@@ -26,6 +29,7 @@ pub(crate) mod convert;
 mod date_format;
 mod dialect;
 pub mod encode;
+mod engine;
 #[cfg(test)]
 mod engine_tests;
 mod errors;
@@ -41,17 +45,20 @@ mod key_columns;
 mod keys;
 mod lane;
 mod lists;
+mod lookup;
 mod macros;
 mod names;
 mod numbers;
 mod operands;
 mod parts;
 mod pin;
+mod plan_size;
 mod prune;
 #[cfg(test)]
 mod sample;
 mod scan;
 mod shapes;
+mod sizing;
 mod source;
 mod stars;
 mod statement;
@@ -65,8 +72,10 @@ mod times;
 mod typing;
 mod views;
 mod wildcards;
+mod worker;
 mod zone;
 
+pub use engine::Engine;
 pub(crate) use macros::filled;
 pub use stream::QueryStream;
 pub use system_tables::table_names as system_tables;
@@ -74,18 +83,13 @@ pub use views::{
     Described, in_database as view_in_database, is_same as is_same_view, named as named_by_view,
     new_texts as new_view_texts, reads as view_reads,
 };
+pub use worker::{WORKER_ARGUMENT, run_worker};
 pub use zone::zone;
 
 use crate::account::Who;
-use crate::backends::Backends;
-use crate::config::Config;
-use crate::meta::state::State;
-use crate::raft::Meta;
 use ahead::SendKeys;
 use catalog::{CATALOG, Catalog, ViewSlots};
 use checksum::Checksum;
-use coffer_mysql::Column;
-use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use compare::Comparisons;
 use datafusion::catalog::MemoryCatalogProviderList;
@@ -101,9 +105,13 @@ use datafusion::variable::VarType;
 use errors::from_engine;
 use facts::Known;
 use functions::{Division, Variables};
+use futures::{StreamExt, TryStreamExt};
 use lane::{Lane, YieldOften};
+use lookup::{Lookup, Metadata, Target};
 use pin::Pinned;
-use source::{Flight, Source};
+use serde::{Deserialize, Serialize};
+use sizing::{MERGE_FAN_IN, MIN_PARTITIONS};
+use source::Source;
 use statement::Parsed;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
@@ -111,8 +119,6 @@ use std::sync::Arc;
 
 /// Rows of the batches that operators pass on.
 const BATCH_ROWS: usize = 8_192;
-/// Streams an operator works on at least.
-const MIN_PARTITIONS: usize = 2;
 /// Stack of a thread that plans; only what is used takes memory.
 const PLAN_STACK_BYTES: usize = 64 << 20;
 /// How the engine complains of two results of one name, which MySQL allows.
@@ -121,7 +127,7 @@ const SAME_NAMES: &str = "require unique expression names";
 const NAMED_CONSUMERS: usize = 3;
 
 /// Who asks, and what the session says.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Caller {
     /// The user, for `user()` and for what it may read.
     pub who: Who,
@@ -130,6 +136,7 @@ pub struct Caller {
     /// The number of the connection.
     pub connection: u32,
     /// What `version()` answers.
+    #[serde(skip)]
     pub version: &'static str,
     /// Session variables by lower-case name; those of the user with an `@` before the name.
     pub variables: Arc<BTreeMap<String, String>>,
@@ -137,10 +144,24 @@ pub struct Caller {
     pub processes: Vec<Vec<Option<String>>>,
 }
 
-/// Plans and runs queries; cloned freely.
+/// A statement to plan.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    caller: Caller,
+    sql: String,
+    /// The value of `now()`.
+    now_ms: u64,
+}
+
+impl Request {
+    fn new(caller: &Caller, sql: &str, now_ms: u64) -> Request {
+        Request { caller: caller.clone(), sql: sql.to_owned(), now_ms }
+    }
+}
+
+/// Plans and runs queries in this process; cloned freely.
 #[derive(Clone)]
-pub struct Engine {
-    meta: Meta,
+struct Executor {
     source: Arc<dyn Source>,
     /// What backends told of tables.
     known: Arc<Known>,
@@ -149,69 +170,69 @@ pub struct Engine {
     lane: Arc<Lane>,
 }
 
-impl Engine {
-    /// An engine over the tables of the catalog.
-    pub fn new(meta: Meta, backends: Backends, config: &Config) -> Result<Engine> {
-        Engine::over(meta, Arc::new(Flight::new(backends)), config)
-    }
-
-    fn over(meta: Meta, source: Arc<dyn Source>, config: &Config) -> Result<Engine> {
-        let pool = FairSpillPool::new(config.query_memory_mb << 20);
+impl Executor {
+    /// `pool_bytes` is what sorts, joins and aggregates may reserve.
+    fn new(source: Arc<dyn Source>, pool_bytes: usize) -> Result<Executor> {
+        let pool = FairSpillPool::new(pool_bytes);
         let named = NonZeroUsize::new(NAMED_CONSUMERS).unwrap_or(NonZeroUsize::MIN);
-        let base = RuntimeEnvBuilder::new()
+        let mut base = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(TrackConsumersPool::new(pool, named)))
+            .with_max_spill_merge_fan_in(MERGE_FAN_IN)
             .build_arc()
             .and_then(base_state)
             .map_err(|error| from_engine(&error))?;
-        Ok(Engine { meta, source, known: Arc::default(), base: Arc::new(base), lane: Arc::new(Lane::new()?) })
+        sizing::fit(&mut base.config_mut().options_mut().execution, pool_bytes);
+        Ok(Executor { source, known: Arc::default(), base: Arc::new(base), lane: Arc::new(Lane::new()?) })
     }
 
     /// Plan a statement and start it. The rows come from the stream.
-    pub async fn query(&self, caller: &Caller, sql: &str) -> Result<QueryStream> {
-        let (engine, caller, sql) = (self.clone(), caller.clone(), sql.to_owned());
+    async fn query(&self, request: Request, metadata: Arc<dyn Metadata>) -> Result<QueryStream> {
+        let executor = self.clone();
         on_deep_stack(self.lane.handle().clone(), async move {
-            let mut parsed = statement::parse(&sql)?;
+            let mut parsed = statement::parse(&request.sql)?;
             let headings = parsed.take_headings();
-            let (context, plan) = engine.plan(&caller, parsed).await?;
+            let (context, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
             let run = async { context.execute_logical_plan(plan).await?.execute_stream().await };
             let batches = run.await.map_err(|error| from_engine(&error))?;
-            Ok(QueryStream::new(engine.lane.run(batches), headings))
+            let running = executor.lane.run(batches);
+            Ok(QueryStream::new(running.schema(), headings, running.map_err(|error| from_engine(&error)).boxed()))
         })
         .await
     }
 
-    /// The columns that a query will have. It does not run.
-    pub async fn columns(&self, caller: &Caller, sql: &str) -> Result<Vec<Column>> {
-        let (engine, caller, sql) = (self.clone(), caller.clone(), sql.to_owned());
+    /// Plan a statement without running it. The stream has its columns and no rows.
+    async fn prepare(&self, request: Request, metadata: Arc<dyn Metadata>) -> Result<QueryStream> {
+        let executor = self.clone();
         on_deep_stack(self.lane.handle().clone(), async move {
-            let mut parsed = statement::parse(&sql)?;
+            let mut parsed = statement::parse(&request.sql)?;
             let headings = parsed.take_headings();
-            let (_, plan) = engine.plan(&caller, parsed).await?;
-            Ok(stream::columns(plan.schema().as_arrow(), headings))
+            let (_, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
+            Ok(QueryStream::new(Arc::clone(plan.schema().inner()), headings, futures::stream::empty().boxed()))
         })
         .await
     }
 
-    async fn plan(&self, caller: &Caller, mut parsed: Parsed) -> Result<(SessionContext, LogicalPlan)> {
+    async fn plan(
+        &self,
+        request: &Request,
+        metadata: &dyn Metadata,
+        mut parsed: Parsed,
+    ) -> Result<(SessionContext, LogicalPlan)> {
+        let caller = &request.caller;
         let state = self.base.as_ref().clone();
         let current = caller.database.as_deref();
         let wanted = parsed.tables(&state, current)?;
         if !groups::are_full(&caller.variables) {
             parsed.visit(&mut groups::Loose);
         }
-        let moment = self.meta.view(State::clone);
-        let mut beneath = views::beneath(&moment, &state, &wanted.names, current)?;
-        let who = (current, &caller.who);
-        let mut pinned = if wanted.catalog {
-            let all = Pinned::everything(&moment, &wanted.names, who)?;
-            Pinned { processes: caller.processes.clone(), ..all }
-        } else {
-            Pinned::named(&moment, &wanted.names, &wanted.parts, who)?
-        };
-        views::pin(&moment, &mut pinned, &mut beneath)?;
+        let mut beneath = views::beneath(metadata, &state, &wanted, current).await?;
+        let target = if wanted.catalog { Target::Catalog } else { Target::Tables };
+        let mut pinned = metadata.lookup(Lookup::new(target, &wanted, current)).await?;
+        pinned.processes.clone_from(&caller.processes);
+        views::pin(metadata, &mut pinned, &mut beneath).await?;
         parsed.fix_names(&pinned, wanted.catalog);
         let slots = ViewSlots::default();
-        let context = self.context(state, caller, (pinned, slots.clone()));
+        let context = self.context(state, request, pinned, slots.clone());
         views::plan(&context, &slots, beneath).await?;
         let mut plan = plan_statement(&context, parsed.clone()).await;
         if plan.as_ref().is_err_and(|error| error.message().contains(SAME_NAMES)) {
@@ -222,7 +243,8 @@ impl Engine {
         Ok((context, plan))
     }
 
-    fn context(&self, state: SessionState, caller: &Caller, (pinned, views): (Pinned, ViewSlots)) -> SessionContext {
+    fn context(&self, state: SessionState, request: &Request, pinned: Pinned, views: ViewSlots) -> SessionContext {
+        let caller = &request.caller;
         // Sessions share what they start from, and must not share this: each statement has tables and rights of its own.
         let catalogs = Arc::new(MemoryCatalogProviderList::new());
         let mut builder = SessionStateBuilder::new_from_existing(state).with_catalog_list(catalogs);
@@ -233,7 +255,7 @@ impl Engine {
         }
         let context = SessionContext::new_with_state(builder.build());
         context.register_catalog(CATALOG, Arc::new(Catalog::new(pinned, (&self.source, &self.known), &views)));
-        let now_us = i64::try_from(now_ms()).unwrap_or(0) * 1_000;
+        let now_us = i64::try_from(request.now_ms).unwrap_or(0) * 1_000;
         for function in functions::of_session(caller, now_us) {
             context.register_udf(function);
         }
@@ -244,8 +266,10 @@ impl Engine {
     }
 }
 
-async fn plan_statement(context: &SessionContext, parsed: Parsed) -> Result<LogicalPlan, DataFusionError> {
+async fn plan_statement(context: &SessionContext, mut parsed: Parsed) -> Result<LogicalPlan, DataFusionError> {
+    plan_size::check_statement(&mut parsed)?;
     let plan = context.state().statement_to_plan(parsed.into_statement()).await?;
+    plan_size::check_plan(&plan)?;
     let reading = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
     reading.verify_plan(&plan)?;
     Ok(plan)
@@ -295,10 +319,4 @@ async fn on_deep_stack<T: Send + 'static>(
         .spawn(move || sender.send(runtime.block_on(plan)).is_ok())
         .map_err(|error| Error::limit(format!("start a thread for the query: {error}")))?;
     receiver.await.map_err(|_| Error::bug("the thread that planned the query ended without an answer"))?
-}
-
-impl std::fmt::Debug for Engine {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Engine")
-    }
 }

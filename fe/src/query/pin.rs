@@ -13,6 +13,7 @@ use crate::meta::state::State;
 use crate::sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, PartitionId, TabletId};
 use coffer_stdx::Result;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use std::sync::Arc;
 const MYSQL_DATABASES: [&str; 3] = ["mysql", "performance_schema", "sys"];
 
 /// A table as a statement sees it.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PinnedTable {
     /// The table with the versions visible then.
     pub(crate) table: Arc<Table>,
@@ -42,7 +43,7 @@ pub(crate) struct TabletRead {
 }
 
 /// Databases and tables by name.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Pinned {
     pub(crate) databases: BTreeMap<String, BTreeMap<String, PinnedTable>>,
     /// The views to list, by database; only for statements about the catalog.
@@ -50,9 +51,25 @@ pub(crate) struct Pinned {
     /// Names of the columns of views that the statement reads.
     pub(crate) view_columns: Vec<String>,
     /// What accounts hold: one's own, with ADMIN everybody's; only for statements about the catalog.
+    #[serde(with = "grants")]
     pub(crate) grants: Vec<Granted>,
     /// Open connections, as rows of `information_schema.processlist`.
     pub(crate) processes: Vec<Vec<Option<String>>>,
+}
+
+/// Serializes each grant as a tuple.
+mod grants {
+    use super::Granted;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(grants: &[Granted], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(grants.iter().map(|grant| (&grant.to, &grant.on, grant.privilege, grant.passed_on)))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Granted>, D::Error> {
+        let grant = |(to, on, privilege, passed_on)| Granted { to, on, privilege, passed_on };
+        Ok(Vec::deserialize(from)?.into_iter().map(grant).collect())
+    }
 }
 
 impl Pinned {
@@ -120,9 +137,12 @@ impl Pinned {
         let rights = state.rights(who)?;
         names.iter().try_for_each(|name| not_of_mysql(state, name))?;
         names.iter().try_for_each(|name| may_read(&rights, name, (current, who)))?;
+        let named: BTreeSet<&String> = names.iter().map(|name| &name.name).collect();
         let tables_of = |database: &Database| {
             let seen = database.tables.values().filter(|table| rights.sees_table(&database.name, &table.name));
-            let readable = |table: &Table| rights.holds_on_table(Privilege::Select, &database.name, &table.name);
+            let readable = |table: &Table| {
+                named.contains(&table.name) && rights.holds_on_table(Privilege::Select, &database.name, &table.name)
+            };
             seen.map(|table| (table.name.clone(), PinnedTable::new(state, table, readable(table)))).collect()
         };
         let seen = state.databases.values().filter(|database| rights.sees_database(&database.name));
@@ -163,9 +183,15 @@ fn may_read(rights: &Rights<'_>, name: &ObjectName, (current, who): (Option<&str
 
 impl PinnedTable {
     fn new(state: &State, table: &Table, readable: bool) -> PinnedTable {
+        let mut table = table.clone();
+        if !readable {
+            // Tablets are most of the catalog, and listing a table does not need them.
+            let listed = |partition: &Partition| (partition.id, Partition { tablets: Vec::new(), ..partition.clone() });
+            table.partitions = table.partitions.values().map(listed).collect();
+        }
         let holders: BTreeSet<BackendId> = table.tablets().flat_map(|(_, tablet)| tablet.replicas.clone()).collect();
         let addresses = holders.into_iter().filter_map(|id| Some((id, state.backends.get(&id)?.address()))).collect();
-        PinnedTable { table: Arc::new(table.clone()), addresses: Arc::new(addresses), readable, only: None }
+        PinnedTable { table: Arc::new(table), addresses: Arc::new(addresses), readable, only: None }
     }
 
     /// Whether the statement may read a partition.

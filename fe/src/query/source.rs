@@ -1,5 +1,6 @@
 //! Where scans get their batches: Arrow Flight from backends, or memory in tests.
 
+use super::pin::Pinned;
 use crate::backends::Backends;
 use arrow_flight::decode::FlightRecordBatchStream;
 use arrow_flight::flight_service_client::FlightServiceClient;
@@ -14,7 +15,10 @@ use datafusion::arrow::array::RecordBatch;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Channels kept; more backends than any cluster has, so it is only reached when addresses keep changing.
 const MAX_CHANNELS: usize = 2 * crate::limits::MAX_BACKENDS;
@@ -23,7 +27,7 @@ const MAX_CHANNELS: usize = 2 * crate::limits::MAX_BACKENDS;
 pub(crate) type Batches = BoxStream<'static, Result<RecordBatch>>;
 
 /// A replica, as last reported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reported {
     pub(crate) version: u64,
     pub(crate) rows: u64,
@@ -45,9 +49,82 @@ pub(crate) trait Source: fmt::Debug + Send + Sync {
     async fn open(&self, address: &str, ticket: ScanTicket) -> Result<Batches>;
 }
 
+/// What heartbeats and tablet reports say about replicas.
+pub(crate) trait Health: Send + Sync {
+    /// See [`Source::alive`].
+    fn alive(&self, backend: BackendId) -> bool;
+
+    /// See [`Source::reported`].
+    fn reported(&self, tablet: TabletId, backend: BackendId) -> Option<Reported>;
+}
+
+impl Health for Backends {
+    fn alive(&self, backend: BackendId) -> bool {
+        Backends::alive(self, backend)
+    }
+
+    fn reported(&self, tablet: TabletId, backend: BackendId) -> Option<Reported> {
+        self.tablet_stat(tablet, backend).map(|stat| Reported { version: stat.version, rows: stat.rows })
+    }
+}
+
+/// A copy of the [`Health`] of some tables' replicas.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Reports {
+    alive: BTreeSet<BackendId>,
+    replicas: HashMap<TabletId, Vec<(BackendId, Reported)>>,
+}
+
+impl Reports {
+    pub(crate) fn about(pinned: &Pinned, health: &dyn Health) -> Reports {
+        let mut reports = Reports::default();
+        for table in pinned.databases.values().flat_map(|tables| tables.values()) {
+            reports.alive.extend(table.addresses.keys().filter(|backend| health.alive(**backend)));
+            for (_, tablet) in table.table.tablets() {
+                let report = |backend: &BackendId| Some((*backend, health.reported(tablet.id, *backend)?));
+                let known: Vec<_> = tablet.replicas.iter().filter_map(report).collect();
+                if !known.is_empty() {
+                    reports.replicas.insert(tablet.id, known);
+                }
+            }
+        }
+        reports
+    }
+}
+
+/// The reports that a query worker has received for its statement.
+#[derive(Default)]
+pub(crate) struct Relayed(Mutex<Reports>);
+
+impl Relayed {
+    pub(crate) fn add(&self, more: Reports) {
+        let mut reports = self.lock();
+        reports.alive.extend(more.alive);
+        reports.replicas.extend(more.replicas);
+    }
+
+    pub(crate) fn clear(&self) {
+        *self.lock() = Reports::default();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Reports> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Health for Relayed {
+    fn alive(&self, backend: BackendId) -> bool {
+        self.lock().alive.contains(&backend)
+    }
+
+    fn reported(&self, tablet: TabletId, backend: BackendId) -> Option<Reported> {
+        self.lock().replicas.get(&tablet)?.iter().find(|(holder, _)| *holder == backend).map(|(_, report)| *report)
+    }
+}
+
 /// The backends of the cluster.
 pub(crate) struct Flight {
-    backends: Backends,
+    health: Arc<dyn Health>,
     channels: Channels,
 }
 
@@ -58,20 +135,19 @@ impl fmt::Debug for Flight {
 }
 
 impl Flight {
-    pub(crate) fn new(backends: Backends) -> Flight {
-        Flight { backends, channels: Channels::new(connect_scans, MAX_CHANNELS) }
+    pub(crate) fn new(health: Arc<dyn Health>) -> Flight {
+        Flight { health, channels: Channels::new(connect_scans, MAX_CHANNELS) }
     }
 }
 
 #[async_trait]
 impl Source for Flight {
     fn alive(&self, backend: BackendId) -> bool {
-        self.backends.alive(backend)
+        self.health.alive(backend)
     }
 
     fn reported(&self, tablet: TabletId, backend: BackendId) -> Option<Reported> {
-        let stat = self.backends.tablet_stat(tablet, backend)?;
-        Some(Reported { version: stat.version, rows: stat.rows })
+        self.health.reported(tablet, backend)
     }
 
     async fn facts(&self, address: &str, ticket: ScanTicket) -> Result<ScanFacts> {

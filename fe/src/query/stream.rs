@@ -1,8 +1,7 @@
 //! The rows of a query on their way to the client.
 
 use super::encode;
-use super::errors::from_engine;
-use super::lane::Running;
+use super::source::Batches;
 use coffer_mysql::{Column, Row};
 use coffer_stdx::Result;
 use datafusion::arrow::array::RecordBatch;
@@ -14,41 +13,43 @@ use futures::{StreamExt, TryStreamExt};
 pub struct QueryStream {
     /// The columns, for the protocol.
     pub columns: Vec<Column>,
-    batches: Running,
+    schema: SchemaRef,
+    pub(super) batches: Batches,
 }
 
 impl QueryStream {
     /// `headings` replace the engine's names when there is one for each column.
-    pub(super) fn new(batches: Running, headings: Option<Vec<String>>) -> QueryStream {
-        QueryStream { columns: columns(&batches.schema(), headings), batches }
+    pub(super) fn new(schema: SchemaRef, headings: Option<Vec<String>>, batches: Batches) -> QueryStream {
+        QueryStream { columns: columns(&schema, headings), schema, batches }
     }
 
     /// The Arrow schema of the batches.
     pub fn schema(&self) -> SchemaRef {
-        self.batches.schema()
+        SchemaRef::clone(&self.schema)
     }
 
     /// The result as Arrow batches.
     pub fn into_batches(self) -> BoxStream<'static, Result<RecordBatch>> {
-        self.batches.map_err(|error| from_engine(&error)).boxed()
+        self.batches
     }
 
     /// The result as rows, some at a time.
     pub fn into_rows(self) -> BoxStream<'static, Result<Vec<Row>>> {
-        let pieces = self.into_batches().map_ok(|batch| {
-            let starts = (0..batch.num_rows()).step_by(encode::ROWS_AT_A_TIME);
-            let pieces = starts.map(move |start| {
-                let rows = encode::ROWS_AT_A_TIME.min(batch.num_rows() - start);
-                Ok(batch.slice(start, rows))
-            });
-            futures::stream::iter(pieces)
+        self.into_slices(encode::ROWS_AT_A_TIME).and_then(|slice| std::future::ready(encode::rows(&slice))).boxed()
+    }
+
+    /// The result as batches of at most `rows` rows.
+    pub(crate) fn into_slices(self, rows: usize) -> Batches {
+        let slices = self.batches.map_ok(move |batch| {
+            let starts = (0..batch.num_rows()).step_by(rows);
+            futures::stream::iter(starts.map(move |start| Ok(batch.slice(start, rows.min(batch.num_rows() - start)))))
         });
-        pieces.try_flatten().and_then(|piece| std::future::ready(encode::rows(&piece))).boxed()
+        slices.try_flatten().boxed()
     }
 }
 
 /// The columns of a result; `headings` as in [`QueryStream::new`].
-pub(super) fn columns(schema: &Schema, headings: Option<Vec<String>>) -> Vec<Column> {
+fn columns(schema: &Schema, headings: Option<Vec<String>>) -> Vec<Column> {
     let mut columns = encode::columns(schema);
     if let Some(headings) = headings.filter(|headings| headings.len() == columns.len()) {
         columns.iter_mut().zip(headings).for_each(|(column, heading)| column.name = heading);

@@ -6,10 +6,11 @@
 use super::catalog::ViewSlots;
 use super::encode::FRACTION;
 use super::errors::from_engine;
+use super::lookup::{Lookup, Metadata, Target};
 use super::pin::Pinned;
 use super::statement::{self, Parsed, Wanted};
 use super::wildcards::qualifiers;
-use super::{Caller, Engine, SAME_NAMES, on_deep_stack, plan_statement, stars};
+use super::{Executor, Request, SAME_NAMES, on_deep_stack, plan_statement, stars};
 use crate::catalog::view::View;
 use crate::error::{Error, Result, no_database};
 use crate::meta::definition::{NewText, NewTexts};
@@ -23,6 +24,7 @@ use datafusion::execution::session_state::SessionState;
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
 use datafusion::prelude::{Expr, SessionContext};
 use datafusion::sql::sqlparser::ast::{self as sql, Ident, ObjectNamePart, VisitorMut};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -41,7 +43,7 @@ pub(super) struct Beneath {
 }
 
 /// What CREATE VIEW keeps of a query.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Described {
     /// With the database in front of every table.
     pub query: String,
@@ -52,60 +54,58 @@ pub struct Described {
 }
 
 /// The views that these names mean, and those that they read, from the bottom up.
-pub(super) fn beneath(
-    state: &State,
+pub(super) async fn beneath(
+    metadata: &dyn Metadata,
     session: &SessionState,
-    names: &[ObjectName],
+    wanted: &Wanted,
     current: Option<&str>,
 ) -> Result<Vec<Beneath>> {
     let mut found = Vec::new();
-    for name in names {
-        visit(state, session, (name, current), &mut Vec::new(), &mut found)?;
-    }
+    visit(metadata, session, wanted, current, &mut Vec::new(), &mut found).await?;
     Ok(found)
 }
 
-fn visit(
-    state: &State,
+async fn visit(
+    metadata: &dyn Metadata,
     session: &SessionState,
-    (name, current): (&ObjectName, Option<&str>),
+    wanted: &Wanted,
+    current: Option<&str>,
     path: &mut Vec<(String, String)>,
     found: &mut Vec<Beneath>,
 ) -> Result<()> {
-    let database = name.database.as_deref().or(current).and_then(|database| state.find_database(database));
-    let Some((database, view)) = database.and_then(|database| Some((database, database.view(&name.name)?))) else {
-        return Ok(());
-    };
-    if found.iter().any(|other| other.view.id == view.id) {
+    if wanted.names.is_empty() {
         return Ok(());
     }
-    let here = (database.name.clone(), view.name.clone());
-    if path.contains(&here) {
-        return Err(Error::invalid(format!("View '{}.{}' reads itself", here.0, here.1)));
+    for (database, view) in metadata.lookup(Lookup::new(Target::Views, wanted, current)).await?.views {
+        if found.iter().any(|other| other.view.id == view.id) {
+            continue;
+        }
+        let here = (database.clone(), view.name.clone());
+        if path.contains(&here) {
+            return Err(Error::invalid(format!("View '{}.{}' reads itself", here.0, here.1)));
+        }
+        if path.len() + found.len() >= MAX_VIEWS {
+            return Err(Error::limit(format!("a statement reads at most {MAX_VIEWS} views")));
+        }
+        path.push(here);
+        let mut parsed = statement::parse(&view.query)?;
+        let wanted = parsed.tables(session, Some(&database))?;
+        Box::pin(visit(metadata, session, &wanted, Some(&database), path, found)).await?;
+        path.pop();
+        found.push(Beneath { database, view, parsed, wanted });
     }
-    if path.len() + found.len() >= MAX_VIEWS {
-        return Err(Error::limit(format!("a statement reads at most {MAX_VIEWS} views")));
-    }
-    path.push(here);
-    let mut parsed = statement::parse(&view.query)?;
-    let wanted = parsed.tables(session, Some(&database.name))?;
-    for name in &wanted.names {
-        visit(state, session, (name, Some(&database.name)), path, found)?;
-    }
-    path.pop();
-    found.push(Beneath { database: database.name.clone(), view: view.clone(), parsed, wanted });
     Ok(())
 }
 
 /// Pin what the views read, and give what each says of columns the case in which they were declared.
-pub(super) fn pin(state: &State, pinned: &mut Pinned, beneath: &mut [Beneath]) -> Result<()> {
+pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &mut [Beneath]) -> Result<()> {
     for one in beneath {
         let shown = |error: Error| {
             let text = format!("View '{}.{}': {}", one.database, one.view.name, error.message());
             Error::new(error.kind(), text).numbered(error.number())
         };
-        let mut own = Pinned::default();
-        own.add(state, &one.wanted.names, &one.wanted.parts, Some(&one.database)).map_err(shown)?;
+        let lookup = Lookup::new(Target::TablesOfView, &one.wanted, Some(&one.database));
+        let own = metadata.lookup(lookup).await.map_err(shown)?;
         one.parsed.fix_names(&own, one.wanted.catalog);
         for (database, tables) in own.databases {
             pinned.databases.entry(database).or_default().extend(tables);
@@ -154,29 +154,28 @@ fn renamed(plan: LogicalPlan, view: &View) -> Result<LogicalPlan> {
     plan.map_err(|error| from_engine(&error))
 }
 
-impl Engine {
+impl Executor {
     /// Read a query as CREATE VIEW keeps it. Fails on what the caller may not read.
-    pub async fn describe(&self, caller: &Caller, sql: &str) -> Result<Described> {
-        let (engine, caller, text) = (self.clone(), caller.clone(), sql.to_owned());
+    pub(super) async fn describe(&self, mut request: Request, metadata: Arc<dyn Metadata>) -> Result<Described> {
+        let executor = self.clone();
         on_deep_stack(self.lane.handle().clone(), async move {
-            let mut parsed = statement::parse(&text)?;
-            let current = caller.database.as_deref();
+            let mut parsed = statement::parse(&request.sql)?;
+            let current = request.caller.database.as_deref();
             let mut named = parsed.clone();
-            let wanted = named.tables(&engine.base, current)?;
+            let wanted = named.tables(&executor.base, current)?;
             if wanted.catalog {
                 return Err(Error::not_supported("views of information_schema are not supported"));
             }
             let query = qualified(&mut parsed.clone(), &wanted, current)?;
-            let state = engine.meta.view(State::clone);
-            let views = beneath(&state, &engine.base, &wanted.names, current)?;
+            let views = beneath(metadata.as_ref(), &executor.base, &wanted, current).await?;
             let views = views.into_iter().map(|one| (one.database, one.view.name)).collect();
             let headings = parsed.take_headings();
             // Rights are checked on what is kept, and without a current database: it must mean the same wherever it is read.
-            let caller = Caller { database: None, ..caller };
-            let query = engine.without_stars(&caller, &query).await?;
+            request.caller.database = None;
+            let query = executor.without_stars(&request, metadata.as_ref(), &query).await?;
             let mut kept = statement::parse(&query)?;
             kept.take_headings();
-            let (_, plan) = engine.plan(&caller, kept).await?;
+            let (_, plan) = executor.plan(&request, metadata.as_ref(), kept).await?;
             let fields = plan.schema().fields();
             let columns = fields.iter().enumerate().map(|(at, field)| {
                 let heading = headings.as_ref().and_then(|headings| headings.get(at));
@@ -188,12 +187,13 @@ impl Engine {
     }
 
     /// A query with the columns that its stars mean now.
-    async fn without_stars(&self, caller: &Caller, query: &str) -> Result<String> {
+    async fn without_stars(&self, request: &Request, metadata: &dyn Metadata, query: &str) -> Result<String> {
         let mut parsed = statement::parse(query)?;
         let mut columns = Vec::new();
         for probe in stars::probes(&mut parsed)? {
             // What is wrong with a probe is wrong with the whole, and is told when that is planned.
-            columns.push(self.plan(caller, probe).await.map(|(_, plan)| plan.schema().columns()).unwrap_or_default());
+            let planned = self.plan(request, metadata, probe).await;
+            columns.push(planned.map(|(_, plan)| plan.schema().columns()).unwrap_or_default());
         }
         stars::spell_out(&mut parsed, columns);
         let text = parsed.text()?;

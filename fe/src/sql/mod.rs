@@ -40,6 +40,7 @@ mod types;
 use crate::error::{Error, Result, number, syntax};
 use ast::Statement;
 use cursor::Cursor;
+use sqlparser::tokenizer::{Token, Tokenizer};
 
 /// Longest statement other than INSERT, bytes: each of its tokens takes a hundred.
 const MAX_STATEMENT_BYTES: usize = 1024 * 1024;
@@ -70,6 +71,31 @@ pub fn index(definition: &str) -> Result<ast::Index> {
 
 /// Whether a statement is a query, by its first word alone: nothing else comes of it than its answer.
 pub fn reads_only(sql: &str) -> bool {
+    starts_with(sql, &["SELECT", "WITH", "VALUES"])
+}
+
+/// Whether a statement is stopped when its client disconnects: it may run for long, and stopping it leaves nothing behind.
+pub(crate) fn stops_with_client(sql: &str) -> bool {
+    let sql = coffer_mysql::hints::expand(sql);
+    reads_only(&sql) || starts_with(&sql, &["EXPLAIN", "DESC", "DESCRIBE", "INSERT"])
+}
+
+/// Refuse a query that is too long or too deep to parse safely. For the rows of a long INSERT, which [`parse`] skips.
+pub(crate) fn check_cost(sql: &str) -> Result<()> {
+    if coffer_mysql::split::unquoted_len(sql) > MAX_STATEMENT_BYTES {
+        return Err(Error::limit(format!(
+            "a row or query of the INSERT exceeds the limit of {MAX_STATEMENT_BYTES} bytes outside of strings; only a plain \
+             list of rows, VALUES (...), (...), may be longer"
+        )));
+    }
+    let tokens = Tokenizer::new(&grammar::Grammar, sql).tokenize_with_location();
+    let mut tokens =
+        tokens.map_err(|error| syntax(format!("You have an error in your SQL syntax: {}", error.message)))?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    depth::check(&tokens)
+}
+
+fn starts_with(sql: &str, words: &[&str]) -> bool {
     let mut rest = sql;
     loop {
         rest = rest.trim_start_matches(|letter: char| letter.is_whitespace() || letter == '(');
@@ -84,7 +110,7 @@ pub fn reads_only(sql: &str) -> bool {
         rest = behind;
     }
     let word: String = rest.chars().take_while(char::is_ascii_alphabetic).collect();
-    ["SELECT", "WITH", "VALUES"].iter().any(|query| word.eq_ignore_ascii_case(query))
+    words.iter().any(|other| word.eq_ignore_ascii_case(other))
 }
 
 /// Choose the family by the first word.
@@ -93,6 +119,9 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
         return query::parse(cursor);
     }
     let first = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
+    if matches!(first.as_str(), "SET" | "DELETE" | "SHOW") {
+        cursor.check_cost()?;
+    }
     match first.as_str() {
         "SHOW" => show::parse(cursor),
         "EXPLAIN" | "DESC" | "DESCRIBE" => query::explain(cursor),
