@@ -13,7 +13,7 @@
 //! Modules, bottom to top: `errors`, `shapes`, `macros`, `groups`, `subqueries`, `dialect`, `having`, `wildcards`, `zone`, `times`, `clocks`, `strings`, `compare`, `numbers`, `json`, `granted`, `pin`, `key_columns`, `lists`, `prune`, `buckets`, `names`, `checksum`, `date_format`,
 //! `encode`, `lane` | `source`, `assign`, `conditions` | `keys` |
 //! `fetch`, `facts` | `scan` | `ahead`, `table` | `system_tables`, `system`, `catalog` | this file with `functions`, `views`, `stream`,
-//! `lookup`, `plan_size`, `sizing` | `worker` | `engine`.
+//! `lookup`, `plan_size`, `memory`, `sizing` | `worker` | `engine`.
 
 mod ahead;
 mod assign;
@@ -47,6 +47,7 @@ mod lane;
 mod lists;
 mod lookup;
 mod macros;
+mod memory;
 mod names;
 mod numbers;
 mod operands;
@@ -95,7 +96,7 @@ use compare::Comparisons;
 use datafusion::catalog::MemoryCatalogProviderList;
 use datafusion::common::config::Dialect;
 use datafusion::error::DataFusionError;
-use datafusion::execution::memory_pool::{FairSpillPool, TrackConsumersPool};
+use datafusion::execution::memory_pool::TrackConsumersPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::session_state::SessionState;
 use datafusion::execution::{FunctionRegistry, SessionStateBuilder};
@@ -173,7 +174,7 @@ struct Executor {
 impl Executor {
     /// `pool_bytes` is what sorts, joins and aggregates may reserve.
     fn new(source: Arc<dyn Source>, pool_bytes: usize) -> Result<Executor> {
-        let pool = FairSpillPool::new(pool_bytes);
+        let pool = memory::OperatorPool::new(pool_bytes);
         let named = NonZeroUsize::new(NAMED_CONSUMERS).unwrap_or(NonZeroUsize::MIN);
         let mut base = RuntimeEnvBuilder::new()
             .with_memory_pool(Arc::new(TrackConsumersPool::new(pool, named)))
@@ -181,7 +182,7 @@ impl Executor {
             .build_arc()
             .and_then(base_state)
             .map_err(|error| from_engine(&error))?;
-        sizing::fit(&mut base.config_mut().options_mut().execution, pool_bytes);
+        sizing::fit(&mut base.config_mut().options_mut().execution, memory::spill_threshold(pool_bytes));
         Ok(Executor { source, known: Arc::default(), base: Arc::new(base), lane: Arc::new(Lane::new()?) })
     }
 

@@ -1,15 +1,11 @@
 //! How `query_memory_mb` is divided among workers. All amounts are bytes. Pure.
 
 use crate::limits::QUERY_WORKER_BASE_BYTES;
+use crate::query::memory::spill_threshold;
 
 /// What a worker with this much memory counts against the limit.
 pub(super) fn charged(memory: usize) -> usize {
     memory.saturating_sub(QUERY_WORKER_BASE_BYTES)
-}
-
-/// What sorts, joins and aggregates may reserve before they spill or fail. The rest is for memory that they do not report.
-pub(super) fn operator_pool(limit: usize) -> usize {
-    limit / 3 * 2
 }
 
 /// The part of its operator pool that a worker leaves to the others, so that concurrent queries spill earlier. Each
@@ -17,7 +13,7 @@ pub(super) fn operator_pool(limit: usize) -> usize {
 pub(super) fn withheld(limit: usize, charges: &[usize], worker: usize) -> usize {
     let others = charges.iter().enumerate().filter(|(at, charge)| *at != worker && **charge > 0);
     let (count, used) = others.fold((0, 0), |(count, used), (_, charge)| (count + 1, used + charge));
-    used.min(operator_pool(limit) / (count + 1) * count)
+    used.min(spill_threshold(limit) / (count + 1) * count)
 }
 
 /// The workers to kill so that the rest fit the limit, largest first.

@@ -4,7 +4,6 @@
 //! frontend closes the socket or dies, and exits.
 
 use super::batches::{self, Encoder};
-use super::budget;
 use super::protocol::{self, Action, Command, MAX_COMMAND_BYTES, Reply, Setup, read_frame, write_frame};
 use crate::error::{Error, Result};
 use crate::query::lane::Lane;
@@ -36,7 +35,7 @@ pub fn run_worker(version: &'static str) -> Result<()> {
         let frontend =
             Arc::new(Frontend { output: Mutex::new(output), commands: Mutex::new(commands), reports: Arc::default() });
         let source = Arc::new(Flight::new(Arc::clone(&frontend.reports) as _));
-        let executor = Executor::new(source, budget::operator_pool(setup.memory_bytes))?;
+        let executor = Executor::new(source, setup.memory_bytes)?;
         let ended = tokio::select! {
             biased;
             ended = listen(input, sender, &executor) => ended,
