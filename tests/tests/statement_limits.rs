@@ -47,10 +47,16 @@ fn stat(pid: i32) -> Vec<String> {
     stat.rsplit(')').next().unwrap_or_default().split_whitespace().map(str::to_owned).collect()
 }
 
+fn has_exited(state: &str) -> bool {
+    matches!(state, "Z" | "X")
+}
+
 fn children(cluster: &Cluster) -> Result<Vec<i32>> {
     let parent = cluster.frontend().pid().ok_or_else(|| anyhow::anyhow!("the frontend is down"))?.to_string();
     let pids = std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    Ok(pids.filter(|pid| stat(*pid).get(1) == Some(&parent)).collect())
+    Ok(pids
+        .filter(|pid| matches!(&stat(*pid)[..], [state, ppid, ..] if *ppid == parent && !has_exited(state)))
+        .collect())
 }
 
 impl Worker {
@@ -67,7 +73,7 @@ impl Worker {
 
     async fn gone(&self) -> Outcome {
         eventually("the end of the worker", PATIENCE, || async {
-            ensure!(stat(self.pid).first().is_none_or(|state| state == "Z"), "it runs");
+            ensure!(stat(self.pid).first().is_none_or(|state| has_exited(state)), "it runs");
             ensure!(!self.spill_dir.exists(), "its spill directory is left");
             Ok(())
         })
