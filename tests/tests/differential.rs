@@ -83,6 +83,7 @@ const EXPRESSIONS: &[(&str, &str)] = &[
     ("d", "week($a, 1); week($a, 2); week($a, 4); week($a, 5); week($a, 6); week($a, 7); yearweek($a, 1)"),
     ("d t6", "extract(year FROM $a); extract(quarter FROM $a); extract(month FROM $a); extract(week FROM $a)"),
     ("d t6", "extract(day FROM $a); extract(hour FROM $a); extract(second FROM $a); extract(microsecond FROM $a)"),
+    ("t6", "extract(year_month FROM $a); extract(day_second FROM $a); extract(minute_microsecond FROM $a)"),
     ("t6", "date_format($a, '%a %b %c %D %e %f %h %j %k %l %M %p %r %T %U %u %V %v %W %w %X %x %y')"),
     ("t6", "str_to_date(date_format($a, '%Y %j'), '%Y %j'); str_to_date(date_format($a, '%x%v %a'), '%x%v %a')"),
     ("t6", "str_to_date(date_format($a, '%X%V %w'), '%X%V %w'); str_to_date(date_format($a, '%D %M %y'), '%D %M %Y')"),
@@ -322,5 +323,42 @@ async fn operators_and_casts_match_mariadb() -> Outcome {
             pair.differences.push(format!("{expression}: not as listed: Coffer {ours:?}, MariaDB {theirs:?}"));
         }
     }
+    pair.finish()
+}
+
+/// Operators without parentheses, on operands so small that nothing overflows. A chain has either bit operators or
+/// negative numbers, because MariaDB's bit operators are unsigned.
+fn chain(random: &mut Random) -> String {
+    let logic = ["AND", "&&", "OR", "||", "XOR", "=", "<>", "<", ">=", "<=>", "BETWEEN 1 AND"];
+    let (arithmetic, prefixes) = match random.between(0, 1) {
+        0 => (["+", "-", "-", "*", "DIV", "%", "MOD"], ["", "", "!", "-"]),
+        _ => (["+", "*", "|", "&", "^", ">>", "<< 2 &"], ["", "", "", "!"]),
+    };
+    let operand = |random: &mut Random| {
+        format!("{}{}", random.pick(&prefixes), random.pick(&["$flag", "abs($i8 % 4)", "abs($i16 % 3)", "1", "2", "5"]))
+    };
+    let mut text = format!("{}{}", random.pick(&["", "", "NOT "]), operand(random));
+    for _ in 0..random.between(2, 4) {
+        let operators: &[&str] = if random.between(0, 1) == 0 { &logic } else { &arithmetic };
+        text = format!("{text} {} {}", random.pick(operators), operand(random));
+    }
+    text + random.pick(&["", "", "", " IS NULL", " IS TRUE", " IN (0, 2)", " NOT IN (1)", " LIKE 1"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn precedence_matches_mariadb() -> Outcome {
+    let Some(mut pair) = Pair::start("precedence_matches_mariadb").await? else { return Ok(()) };
+    let chains: Vec<String> = (0..400).map(|_| chain(&mut pair.random)).collect();
+    pair.compare_expressions(&chains).await?;
+    for chain in &chains[..40] {
+        let query = format!("SELECT id FROM t WHERE {}", with_columns(chain));
+        pair.compare(&format!("{query} ORDER BY id")).await?;
+        pair.coffer.run(&format!("CREATE OR REPLACE VIEW v AS {query}")).await?;
+        let viewed = pair.coffer.table("SELECT id FROM v ORDER BY id").await?;
+        assert_eq!(viewed, pair.coffer.table(&format!("{query} ORDER BY id")).await?, "{query}");
+    }
+    pair.compare("SELECT id FROM t WHERE flag = true && i8 > 0 ORDER BY id").await?;
+    let shown = pair.coffer.table("SHOW TABLES WHERE Tables_in_db LIKE '%' && Tables_in_db = 't'").await?;
+    assert_eq!(shown, [["t"]]);
     pair.finish()
 }

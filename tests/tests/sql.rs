@@ -240,6 +240,9 @@ async fn insert_converts_between_dates_and_numbers() -> Outcome {
     sql.run(&format!("INSERT INTO t VALUES ({values})")).await?;
     let row = ["20240305", "20240305140709", "20240305140709.250", "2024-03-05"];
     assert_eq!(sql.table("SELECT * FROM t").await?, [row, row]);
+    sql.run(&format!("CREATE TABLE texts (k INT, at STRING) {ONE_BUCKET}")).await?;
+    sql.run("INSERT INTO texts SELECT k, CAST(exact AS DATETIME(3)) FROM t").await?;
+    assert_eq!(sql.scalar("SELECT at FROM texts").await?, "2024-03-05 14:07:09.250");
     Ok(())
 }
 

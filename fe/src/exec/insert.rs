@@ -30,7 +30,7 @@ use coffer_proto::v1::tablets_client::TabletsClient;
 use coffer_stdx::ErrorKind;
 use coffer_stdx::time::now_ms;
 use coffer_table::{ColumnType, Schema};
-use convert::{Filler, convert, default_text};
+use convert::{Filler, default_text};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use literals::{Literals, as_texts};
@@ -295,7 +295,7 @@ impl Columns {
     fn rows(&self, batch: &RecordBatch, before: u64) -> Result<RecordBatch> {
         let origins = self.origins.iter().zip(&self.schema.columns);
         let arrays = origins.map(|(origin, column)| match origin {
-            Origin::Source(source) => convert(batch.column(*source), column, before),
+            Origin::Source(source) => convert::from_batch(batch, *source, column, before),
             Origin::Default(filler) => filler.fill(batch.num_rows()),
         });
         let arrays = arrays.collect::<Result<Vec<_>>>()?;

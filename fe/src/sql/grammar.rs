@@ -1,8 +1,7 @@
-//! The grammar of expressions where the engine's reading of MySQL is not MySQL's: `DIV` and `MOD` bind like `*` and group
-//! to the left, `||` is OR, `->` binds closest, and groups may be ROLLUP, CUBE and GROUPING SETS. Everything else is the
-//! parser's own dialect of MySQL. Pure.
+//! sqlparser's MySQL dialect, corrected: operators have MySQL's precedence, `||` is OR, `!` is NOT, EXTRACT takes combined
+//! units, and groups may be ROLLUP, CUBE and GROUPING SETS. Pure.
 
-use sqlparser::ast::{BinaryOperator, Expr, Statement};
+use sqlparser::ast::{BinaryOperator, Expr, Statement, UnaryOperator};
 use sqlparser::dialect::{Dialect, MySqlDialect, Precedence};
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
@@ -10,6 +9,15 @@ use sqlparser::tokenizer::Token;
 use std::any::TypeId;
 
 const MYSQL: MySqlDialect = MySqlDialect {};
+
+// Precedences that differ from sqlparser's, on its scale: OR is 5, AND 10, NOT 15, LIKE 19, `|` 21, `&` 23, `+` 30, `*` 40.
+const XOR: u8 = 7;
+const COMPARISON: u8 = 17;
+/// The bounds of BETWEEN may contain LIKE, IN and BETWEEN.
+const BETWEEN_BOUND: u8 = 18;
+const SHIFT: u8 = 25;
+const BIT_XOR: u8 = 42;
+const UNARY: u8 = 45;
 
 /// What statements that read are written in.
 #[derive(Debug)]
@@ -90,13 +98,56 @@ impl Dialect for Grammar {
         true
     }
 
-    fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
-        match &parser.peek_token_ref().token {
-            Token::StringConcat => Some(Ok(self.prec_value(Precedence::Or))),
-            Token::Arrow | Token::LongArrow => Some(Ok(self.prec_value(Precedence::DoubleColon))),
-            Token::Word(word) if word.keyword == Keyword::MOD => Some(Ok(self.prec_value(Precedence::MulDivModOp))),
-            _ => None,
+    fn allow_extract_custom(&self) -> bool {
+        true
+    }
+
+    fn prec_value(&self, precedence: Precedence) -> u8 {
+        match precedence {
+            Precedence::Xor => XOR,
+            Precedence::Eq | Precedence::Is => COMPARISON,
+            Precedence::Between => BETWEEN_BOUND,
+            Precedence::Caret => BIT_XOR,
+            other => MYSQL.prec_value(other),
         }
+    }
+
+    fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
+        let keyword = |at| match &parser.peek_nth_token_ref(at).token {
+            Token::Word(word) => word.keyword,
+            _ => Keyword::NoKeyword,
+        };
+        let same_as = match &parser.peek_token_ref().token {
+            Token::ShiftLeft | Token::ShiftRight => return Some(Ok(SHIFT)),
+            Token::Overlap => Precedence::And,
+            Token::StringConcat => Precedence::Or,
+            Token::Arrow | Token::LongArrow => Precedence::DoubleColon,
+            _ => match (keyword(0), keyword(1)) {
+                (Keyword::MOD, _) => Precedence::MulDivModOp,
+                (Keyword::IN | Keyword::BETWEEN, _) | (Keyword::NOT, Keyword::IN | Keyword::BETWEEN) => {
+                    Precedence::Like
+                }
+                _ => return None,
+            },
+        };
+        Some(Ok(self.prec_value(same_as)))
+    }
+
+    fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        use UnaryOperator::{BangNot, BitwiseNot, Minus, Plus};
+        let operators: &[UnaryOperator] = match parser.peek_token_ref().token {
+            Token::Minus => &[Minus],
+            Token::Plus => &[Plus],
+            Token::Tilde => &[BitwiseNot],
+            Token::ExclamationMark => &[BangNot],
+            Token::DoubleTilde => &[BitwiseNot, BitwiseNot],
+            Token::DoubleExclamationMark => &[BangNot, BangNot],
+            Token::ExclamationMarkTilde => &[BangNot, BitwiseNot],
+            _ => return None,
+        };
+        parser.advance_token();
+        let apply = |operand, op: &UnaryOperator| Expr::UnaryOp { op: *op, expr: Box::new(operand) };
+        Some(parser.parse_subexpr(UNARY).map(|operand| operators.iter().rfold(operand, apply)))
     }
 
     fn parse_infix(&self, parser: &mut Parser, left: &Expr, precedence: u8) -> Option<Result<Expr, ParserError>> {
@@ -119,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn div_and_mod_bind_like_times() {
+    fn operators_bind_as_in_mysql() {
         for (sql, expected) in [
             ("10 - 7 DIV 2 - 1", "((10 - (7 DIV 2)) - 1)"),
             ("7 div 2 + 1", "((7 DIV 2) + 1)"),
@@ -127,6 +178,9 @@ mod tests {
             ("7 DIV 2 * 2", "((7 DIV 2) * 2)"),
             ("k DIV 10 = 1", "((k DIV 10) = 1)"),
             ("1 + 7 mod 4", "(1 + (7 % 4))"),
+            ("a = 1 && b = 2 XOR c OR d", "((((a = 1) AND (b = 2)) XOR c) OR d)"),
+            ("a | b & c << d + e * -f ^ g", "(a | (b & (c << (d + (e * (-f ^ g))))))"),
+            ("!a = ~b * c", "(!a = (~b * c))"),
             ("mod(7, 4)", "mod(7, 4)"),
             ("a AND 8 MOD 3 > 1", "(a AND ((8 % 3) > 1))"),
             ("a = 1 || b = 2 AND c || d", "(((a = 1) OR ((b = 2) AND c)) OR d)"),

@@ -40,7 +40,7 @@ pub(super) fn filter(cursor: &mut Cursor<'_>) -> Result<RowFilter> {
 /// `condition [AND condition ...]`.
 pub(super) fn conditions(cursor: &mut Cursor<'_>) -> Result<Vec<RowCondition>> {
     let mut conditions = vec![condition(cursor)?];
-    while cursor.eat("AND") {
+    while cursor.eat("AND") || cursor.eat_token(&Token::Overlap) {
         conditions.push(condition(cursor)?);
     }
     Ok(conditions)

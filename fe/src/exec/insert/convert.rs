@@ -7,7 +7,7 @@
 //! long and a NULL where none is allowed are errors that name column, value and row.
 
 use crate::error::{Error, Result};
-use crate::query::convert::{MAX_FRACTION, has_date, to_number};
+use crate::query::convert::{MAX_FRACTION, has_date, to_number, to_text};
 use crate::query::encode;
 use arrow::array::{
     Array, ArrayRef, AsArray, Date32Array, Float64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
@@ -58,7 +58,17 @@ impl Filler {
 }
 
 /// A column of the source as the column of the table. `before` counts the rows before the first, for messages.
-pub(super) fn convert(array: &ArrayRef, column: &Column, before: u64) -> Result<ArrayRef> {
+pub(super) fn from_batch(batch: &RecordBatch, source: usize, column: &Column, before: u64) -> Result<ArrayRef> {
+    let array = batch.column(source);
+    if has_date(array.data_type()) && column.kind.arrow().is_string() {
+        let fraction = encode::declared_fraction(batch.schema_ref().field(source));
+        let texts: ArrayRef = std::sync::Arc::new(to_text(array, fraction).map_err(|error| defect(&error))?);
+        return convert(&texts, column, before);
+    }
+    convert(array, column, before)
+}
+
+fn convert(array: &ArrayRef, column: &Column, before: u64) -> Result<ArrayRef> {
     let converted = match array.data_type() {
         DataType::Null => new_null_array(&column.kind.arrow(), array.len()),
         DataType::Utf8 => read(array.as_string::<i32>(), column, before)?,
