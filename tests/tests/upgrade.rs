@@ -1,0 +1,131 @@
+//! The current binaries open the metadata, tablets and repository that release b35f628 wrote (`tests/golden/b35f628`).
+
+use anyhow::{Context, ensure};
+use coffer_tests::cluster::READY_LIMIT;
+use coffer_tests::http::StreamLoad;
+use coffer_tests::{Cluster, Outcome, Sql, crate_dir, eventually};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
+use std::process::Command;
+
+/// The stored metadata names this directory, so the fixture cannot move.
+const ROOT: &str = "/tmp/coffer-upgrade";
+/// The stored address of the backend and broker: a loopback address that no other test uses.
+const HOST: &str = "127.0.35.1";
+/// Retention of labels and the recycle bin: over a century, so that nothing in the fixture expires.
+const KEEP_S: u64 = 4_000_000_000;
+
+/// A row by column name; `None` is NULL.
+type Cells = BTreeMap<String, Option<String>>;
+
+/// The unpacked fixture. Its lock makes concurrent runs take turns with [`ROOT`] and [`HOST`].
+struct Fixture {
+    _lock: File,
+}
+
+impl Fixture {
+    fn unpack(archive: &Path) -> anyhow::Result<Fixture> {
+        let path = format!("{ROOT}.lock");
+        let lock = File::create_new(&path).or_else(|_| File::open(&path))?;
+        lock.lock()?;
+        if Path::new(ROOT).exists() {
+            std::fs::remove_dir_all(ROOT).context("remove the fixture of an interrupted run")?;
+        }
+        std::fs::create_dir(ROOT)?;
+        let status = Command::new("tar").args(["-C", ROOT, "--no-same-owner", "-xzmf"]).arg(archive).status()?;
+        ensure!(status.success(), "unpack {}: {status}", archive.display());
+        Ok(Fixture { _lock: lock })
+    }
+
+    async fn start(&self) -> anyhow::Result<Cluster> {
+        Cluster::builder()
+            .strangers()
+            .config("", &format!("local_roots = ['{ROOT}/repos']"))
+            .config("fe", &format!("meta_dir = '{ROOT}/fe'\nmetadata_key_file = '{ROOT}/metadata.key'"))
+            .config("fe", &format!("label_keep_s = {KEEP_S}\ncatalog_trash_expire_second = {KEEP_S}"))
+            .config("be", &format!("data_dirs = ['{ROOT}/be']"))
+            .config("be", &format!("grpc_listen = '{HOST}:24050'\nhttp_listen = '{HOST}:24051'"))
+            .config("broker", &format!("listen = '{HOST}:24052'"))
+            .start()
+            .await
+    }
+}
+
+impl Drop for Fixture {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(ROOT);
+    }
+}
+
+async fn until_alive(cluster: &Cluster) -> Outcome {
+    let alive = eventually("the backend and the broker are alive", READY_LIMIT, || async {
+        for show in ["SHOW BACKENDS", "SHOW BROKER"] {
+            let rows = cluster.sql().query(show).await?;
+            ensure!(rows.len() == 1 && rows[0].get("Alive") == "true", "{show}: {rows:?}");
+        }
+        Ok(())
+    });
+    alive.await.with_context(|| cluster.logs())
+}
+
+/// Compare a result with the recorded one. SHOW statements may have gained columns.
+async fn compare(cluster: &Cluster, statement: &str, expected: &[Cells]) -> Outcome {
+    let rows = cluster.sql().query(statement).await?;
+    let mut found: Vec<Cells> = rows.into_iter().map(|row| row.0.into_iter().collect()).collect();
+    if statement.starts_with("SHOW") {
+        found.iter_mut().for_each(|row| row.retain(|column, _| expected[0].contains_key(column)));
+    }
+    ensure!(found.as_slice() == expected, "{statement}: {found:?}, expected {expected:?}");
+    Ok(())
+}
+
+/// Restore a snapshot into `database`, which must then have the rows of `reference`.
+async fn restore(sql: &mut Sql, label: &str, database: &str, reference: &str) -> Outcome {
+    let timestamp = sql.timestamp("attached", label).await?;
+    sql.run(&format!("CREATE DATABASE IF NOT EXISTS {database}")).await?;
+    let properties = format!(r#""backup_timestamp" = "{timestamp}", "replication_num" = "1""#);
+    sql.run(&format!("RESTORE SNAPSHOT {database}.{label} FROM attached PROPERTIES ({properties})")).await?;
+    sql.job_finished(&format!("SHOW RESTORE FROM {database}")).await?;
+    for table in ["sales", "customers", "totals", "large"] {
+        let select = |database: &str| format!("SELECT * FROM {database}.{table} ORDER BY id");
+        assert_eq!(sql.query(&select(database)).await?, sql.query(&select(reference)).await?, "{label}: {table}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_b35f628_keeps_its_rows_accounts_and_jobs() -> Outcome {
+    let golden = crate_dir().join("golden/b35f628");
+    let fixture = Fixture::unpack(&golden.join("cluster.tar.gz"))?;
+    let cluster = fixture.start().await?;
+    until_alive(&cluster).await?;
+    let expected: BTreeMap<String, Vec<Cells>> = serde_json::from_slice(&std::fs::read(golden.join("expected.json"))?)?;
+    for (statement, rows) in &expected {
+        // Sizes and replica states arrive with the backend's first report.
+        eventually("the recorded result", READY_LIMIT, || compare(&cluster, statement, rows)).await?;
+    }
+
+    let mut eve = cluster.sql().as_user("eve", "sesam");
+    assert_eq!(eve.scalar("SELECT count(*) FROM shop.sales").await?, "3");
+    assert_eq!(eve.error("SELECT * FROM shop.totals").await?.code, 1142);
+    assert_eq!(cluster.sql().as_user("eve", "wrong").error("SELECT 1").await?.code, 1045);
+
+    let mut sql = cluster.sql();
+    restore(&mut sql, "early", "early_copy", "early").await?;
+    restore(&mut sql, "late", "late_copy", "late").await?;
+
+    sql.run("RECOVER TABLE shop.dropped").await?;
+    assert_eq!(sql.table("SELECT id FROM shop.dropped ORDER BY id").await?, [["7"], ["8"]]);
+    sql.run("RECOVER PARTITION mar FROM shop.sales").await?;
+    assert_eq!(sql.scalar("SELECT town FROM shop.sales WHERE id = 4").await?, "Rome");
+
+    let load = StreamLoad::new(cluster.frontend(), "shop", "totals").as_user("loader", "hunter2");
+    load.must_succeed("1|4|0.25|1|10|h\n").await?;
+    assert_eq!(sql.table("SELECT * FROM shop.totals WHERE id = 1").await?, [["1", "5000000015", "2", "1", "10", "h"]]);
+    sql.run("BACKUP SNAPSHOT shop.upgraded TO attached").await?;
+    sql.job_finished("SHOW BACKUP FROM shop").await?;
+    // Both names still map to one folder.
+    assert_eq!(sql.timestamp("mirror", "upgraded").await?, sql.timestamp("attached", "upgraded").await?);
+    restore(&mut sql, "upgraded", "late", "shop").await
+}
