@@ -3,6 +3,7 @@
 //! instant become what a clock in the zone of the load showed. Columns that are computed take the values as texts.
 
 use super::expression::{Expression, Problem};
+use super::int96::Int96Columns;
 use super::options::Options;
 use super::text::{Source, sources};
 use crate::limits::{PARSE_BYTES, SCAN_BATCH_ROWS};
@@ -14,15 +15,17 @@ use arrow::array::{
 };
 use arrow::compute::kernels::cmp::not_distinct;
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch, take};
-use arrow::datatypes::{DataType, Int64Type, SchemaRef, TimeUnit};
+use arrow::datatypes::{DataType, Date32Type, Int64Type, SchemaRef, TimeUnit, TimestampMicrosecondType};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
 use coffer_stdx::{Error, Result};
+use coffer_table::calendar::{DAY_US, FIRST_DAY, LAST_DAY};
 use coffer_table::text::Misfit;
 use coffer_table::{BatchBuilder, Column, ColumnType, Schema, zone};
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
 use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -54,20 +57,31 @@ fn read_all(
     mut emit: impl FnMut(RecordBatch) -> Result<()>,
 ) -> Result<(u64, Rejects)> {
     let broken = |error: parquet::errors::ParquetError| Error::invalid(format!("not a readable Parquet file: {error}"));
-    let builder = ParquetRecordBatchReaderBuilder::try_new(file).map_err(broken)?;
-    let columns = FileColumns::new(schema, builder.schema(), options)?;
-    let mask = ProjectionMask::roots(builder.parquet_schema(), columns.wanted.iter().copied());
-    let rows = batch_rows(builder.metadata());
+    let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(broken)?;
+    let columns = FileColumns::new(schema, metadata.schema(), options)?;
+    let mask = ProjectionMask::roots(metadata.parquet_schema(), columns.wanted.iter().copied());
+    let rows = batch_rows(metadata.metadata());
+    let declared: i128 = metadata.metadata().row_groups().iter().map(|group| i128::from(group.num_rows())).sum();
+    let mut int96 = Int96Columns::open(&file, &metadata, &columns.wanted, rows).map_err(broken)?;
+    let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
     let reader = builder.with_projection(mask).with_batch_size(rows).build().map_err(broken)?;
-    let (mut total, mut rejects) = (0, Rejects::default());
+    let (mut total, mut rejects) = (0_u64, Rejects::default());
     for batch in reader {
-        let batch = batch.map_err(|error| Error::invalid(format!("not a readable Parquet file: {error}")))?;
+        let mut batch = batch.map_err(|error| Error::invalid(format!("not a readable Parquet file: {error}")))?;
+        if let Some(int96) = &mut int96 {
+            batch = int96.correct(&batch).map_err(broken)?;
+        }
         let first = total;
         total += batch.num_rows() as u64;
         let rows = columns.convert(schema, &batch, first, &mut rejects)?;
         if rows.num_rows() > 0 {
             emit(rows)?;
         }
+    }
+    if i128::from(total) != declared {
+        return Err(Error::invalid(format!(
+            "not a readable Parquet file: it declares {declared} rows, but {total} were read"
+        )));
     }
     Ok((total, rejects))
 }
@@ -204,6 +218,17 @@ impl FileColumns {
     fn localized(&self, batch: &RecordBatch) -> Result<RecordBatch> {
         let zone = zone::zone(&self.timezone)?;
         let (mut columns, mut fields) = (batch.columns().to_vec(), batch.schema().fields().to_vec());
+        // No column keeps more than microseconds; they are rounded as those of texts are.
+        for (column, field) in columns.iter_mut().zip(&mut fields) {
+            if let DataType::Timestamp(TimeUnit::Nanosecond, timezone) = column.data_type().clone() {
+                let times = cast_with_options(column, &DataType::Int64, &CAST).map_err(from_arrow)?;
+                let round = |time: i64| time.div_euclid(1_000) + i64::from(time.rem_euclid(1_000) >= 500);
+                let micros: Int64Array = times.as_primitive::<Int64Type>().unary(round);
+                let kind = DataType::Timestamp(TimeUnit::Microsecond, timezone);
+                *column = cast_with_options(&micros, &kind, &CAST).map_err(from_arrow)?;
+                *field = Arc::new(field.as_ref().clone().with_data_type(kind));
+            }
+        }
         for (column, field) in columns.iter_mut().zip(&mut fields) {
             if let DataType::Timestamp(unit, Some(_)) = *column.data_type() {
                 let second = match unit {
@@ -219,21 +244,11 @@ impl FileColumns {
                     time.checked_add(ahead * second)
                 };
                 let times = cast_with_options(column, &DataType::Int64, &CAST).map_err(from_arrow)?;
-                let times: Int64Array = times.as_primitive::<Int64Type>().unary_opt(local);
+                // A time too large to convert stays as it is, and its row is rejected as out of range.
+                let times: Int64Array = times.as_primitive::<Int64Type>().unary(|time| local(time).unwrap_or(time));
                 *column = cast_with_options(&times, &DataType::Timestamp(unit, None), &CAST).map_err(from_arrow)?;
                 *field =
                     Arc::new(field.as_ref().clone().with_data_type(column.data_type().clone()).with_nullable(true));
-            }
-        }
-        // No column keeps more than microseconds; they are rounded as those of texts are.
-        for (column, field) in columns.iter_mut().zip(&mut fields) {
-            if let DataType::Timestamp(TimeUnit::Nanosecond, _) = column.data_type() {
-                let times = cast_with_options(column, &DataType::Int64, &CAST).map_err(from_arrow)?;
-                let round = |time: i64| time.div_euclid(1_000) + i64::from(time.rem_euclid(1_000) >= 500);
-                let micros: Int64Array = times.as_primitive::<Int64Type>().unary(round);
-                let kind = DataType::Timestamp(TimeUnit::Microsecond, None);
-                *column = cast_with_options(&micros, &kind, &CAST).map_err(from_arrow)?;
-                *field = Arc::new(field.as_ref().clone().with_data_type(kind));
             }
         }
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
@@ -251,6 +266,8 @@ impl FileColumns {
         let options = FormatOptions::new().with_timestamp_format(Some(TIME)).with_datetime_format(Some(TIME));
         let texts = batch.columns().iter().map(|array| ArrayFormatter::try_new(array, &options));
         let texts = texts.collect::<std::result::Result<Vec<_>, _>>().map_err(from_arrow)?;
+        let nulls: Vec<_> = batch.columns().iter().map(|array| array.logical_nulls()).collect();
+        let bytes = batch.columns().iter().map(text_bytes).collect::<Result<Vec<_>>>()?;
         let one = Schema {
             columns: vec![Column { nullable: true, ..column.clone() }],
             model: coffer_table::Model::Duplicate,
@@ -258,12 +275,21 @@ impl FileColumns {
         };
         let (mut builder, mut refusals) = (BatchBuilder::new(&one), Vec::new());
         for row in 0..batch.num_rows() {
+            let unreadable = Cell::new(None);
             let field = |at: usize| {
                 let at = self.wanted.binary_search(&at).unwrap_or_default();
-                let there = batch.column(at).is_valid(row);
-                there.then(|| Cow::Owned(texts[at].value(row).to_string().into_bytes()))
+                if nulls[at].as_ref().is_some_and(|nulls| nulls.is_null(row)) {
+                    return None;
+                }
+                if let Some(bytes) = &bytes[at] {
+                    return Some(Cow::Owned(bytes.as_binary::<i64>().value(row).to_vec()));
+                }
+                let text = texts[at].value(row).try_to_string();
+                let text = text.inspect_err(|error| unreadable.set(Some(Problem(error.to_string())))).ok()?;
+                Some(Cow::Owned(text.into_bytes()))
             };
             let made = expression.value(&field);
+            let made = unreadable.take().map_or(made, Err);
             let made = made.map_err(|Problem(why)| Problem(format!("column '{}': {why}", column.name)));
             let made = made.and_then(|made| {
                 let text = made.as_deref().map(str::as_bytes);
@@ -315,10 +341,7 @@ fn check_family(column: &Column, found: &DataType) -> Result<()> {
             matches!(found, DataType::Date32 | DataType::Date64 | DataType::Timestamp(_, _))
         }
         // Text.
-        _ => match found {
-            DataType::Dictionary(_, values) => is_text(values),
-            other => is_text(other),
-        },
+        _ => is_text(found),
     };
     if fits || *found == DataType::Null {
         return Ok(());
@@ -329,7 +352,16 @@ fn check_family(column: &Column, found: &DataType) -> Result<()> {
     )))
 }
 
+/// The bytes of a text or binary column, which Arrow's formatter would print in hexadecimal; `None` for other types.
+fn text_bytes(array: &ArrayRef) -> Result<Option<ArrayRef>> {
+    let bytes = is_text(array.data_type()).then(|| cast_with_options(array, &DataType::LargeBinary, &CAST));
+    bytes.transpose().map_err(from_arrow)
+}
+
 fn is_text(kind: &DataType) -> bool {
+    if let DataType::Dictionary(_, values) = kind {
+        return is_text(values);
+    }
     matches!(
         kind,
         DataType::Utf8
@@ -350,13 +382,9 @@ fn convert(array: &ArrayRef, column: &Column) -> Result<(ArrayRef, BooleanArray)
     }
     let converted =
         if *from == to { array.clone() } else { cast_with_options(array, &to, &CAST).map_err(from_arrow)? };
-    let scaled = match column.kind {
-        ColumnType::DateTime { scale } => Some(whole_digits(&converted, scale)),
-        _ => None,
-    };
     let exact = if *from == to {
         all()
-    } else if is_text(from) || matches!(from, DataType::Dictionary(_, _)) {
+    } else if is_text(from) {
         // A text either converts as it is or, when it is not UTF-8, not at all.
         BooleanArray::from(
             (0..array.len()).map(|row| converted.is_valid(row) == array.is_valid(row)).collect::<Vec<_>>(),
@@ -365,19 +393,28 @@ fn convert(array: &ArrayRef, column: &Column) -> Result<(ArrayRef, BooleanArray)
         let back = cast_with_options(&converted, from, &CAST).map_err(from_arrow)?;
         not_distinct(&back, array).map_err(from_arrow)?
     };
-    match scaled {
-        Some(scaled) => Ok((converted, arrow::compute::and(&exact, &scaled).map_err(from_arrow)?)),
+    match valid_times(&converted, column.kind) {
+        Some(valid) => Ok((converted, arrow::compute::and(&exact, &valid).map_err(from_arrow)?)),
         None => Ok((converted, exact)),
     }
 }
 
-/// Which times have no more digits of a second than `scale`.
-fn whole_digits(array: &ArrayRef, scale: u8) -> BooleanArray {
-    let unit = 10_i64.pow(u32::from(6 - scale.min(6)));
-    let Some(times) = array.as_primitive_opt::<arrow::datatypes::TimestampMicrosecondType>() else {
-        return BooleanArray::from(vec![true; array.len()]);
+/// Which dates or times are in the years 0000 to 9999 and within the column's precision; `None` for other types.
+fn valid_times(array: &ArrayRef, kind: ColumnType) -> Option<BooleanArray> {
+    let days = i64::from(FIRST_DAY)..=i64::from(LAST_DAY);
+    let valid: Vec<bool> = match kind {
+        ColumnType::Date => {
+            let dates = array.as_primitive_opt::<Date32Type>()?;
+            dates.iter().map(|day| day.is_none_or(|day| days.contains(&i64::from(day)))).collect()
+        }
+        ColumnType::DateTime { scale } => {
+            let unit = 10_i64.pow(u32::from(6 - scale.min(6)));
+            let fits = |time: i64| time % unit == 0 && days.contains(&time.div_euclid(DAY_US));
+            array.as_primitive_opt::<TimestampMicrosecondType>()?.iter().map(|time| time.is_none_or(fits)).collect()
+        }
+        _ => return None,
     };
-    BooleanArray::from(times.iter().map(|time| time.is_none_or(|time| time % unit == 0)).collect::<Vec<bool>>())
+    Some(BooleanArray::from(valid))
 }
 
 #[cfg(test)]

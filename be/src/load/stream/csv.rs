@@ -3,11 +3,14 @@
 //! A record ends at the line delimiter (with `\n` a `\r` before it belongs to it) or at the end of the file. With an
 //! enclosing byte, a field that begins with it runs to the next one; separators and delimiters inside are text, a doubled
 //! enclosing byte or one after the escape byte is literal, and what follows the closing one up to the separator is kept.
+//! Such text after a field of several lines is an error: a stray quote has paired with the opening quote of a later row.
 //! `\N` is NULL unless it is enclosed. Empty records and a byte order mark at the beginning are skipped.
 
 use super::options::Shape;
+use super::preamble::Preamble;
 use crate::limits::LINE_BYTES;
 use coffer_stdx::{Error, Result};
+use std::ops::Range;
 
 const NULL: &[u8] = b"\\N";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -23,10 +26,22 @@ pub struct Reader {
     scanned: usize,
     began: bool,
     ended: bool,
-    to_skip: u64,
+    preamble: Preamble,
+    /// Records found so far, including skipped and empty ones.
+    records: u64,
+    has_data: bool,
+    /// The fields of the current record that continue after their closing quote.
+    overruns: Vec<Overrun>,
     fields: Vec<Field>,
     /// Enclosed fields with something literal in them, without what made it literal.
     scratch: Vec<u8>,
+}
+
+/// The two parts of a field such as `"quoted"tail`, as ranges of the buffer.
+#[derive(Debug)]
+struct Overrun {
+    quoted: Range<usize>,
+    tail: Range<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +67,8 @@ pub struct Record<'a> {
     scratch: &'a [u8],
     fields: &'a [Field],
     trim: bool,
+    /// An enclosed field contains a quote that is neither doubled nor escaped.
+    pub(super) stray_quote: bool,
 }
 
 impl Record<'_> {
@@ -78,7 +95,12 @@ impl Record<'_> {
 impl Reader {
     /// For a file of this shape.
     pub fn new(shape: Shape) -> Reader {
-        let to_skip = shape.skip_lines;
+        Reader::with_columns(shape, &[], false)
+    }
+
+    /// Also checks the header against the expected columns; `explicit_order` if the `columns` option listed them.
+    pub(super) fn with_columns(shape: Shape, columns: &[String], explicit_order: bool) -> Reader {
+        let preamble = Preamble::new(&shape, columns, explicit_order);
         Reader {
             shape,
             buffer: Vec::new(),
@@ -86,7 +108,10 @@ impl Reader {
             scanned: 0,
             began: false,
             ended: false,
-            to_skip,
+            preamble,
+            records: 0,
+            has_data: false,
+            overruns: Vec::new(),
             fields: Vec::new(),
             scratch: Vec::new(),
         }
@@ -115,20 +140,77 @@ impl Reader {
     /// The next record; `None` when more must be fed first, or at the end.
     pub fn next_record(&mut self) -> Result<Option<Record<'_>>> {
         let (from, to) = loop {
-            let Some((from, to)) = self.advance()? else { return Ok(None) };
-            if self.to_skip > 0 {
-                self.to_skip -= 1;
+            let Some((from, to)) = self.advance()? else {
+                if self.ended && !self.has_data {
+                    self.preamble.check_empty_file()?;
+                }
+                return Ok(None);
+            };
+            self.records += 1;
+            self.check_quotes()?;
+            self.check_line_ends(from, to)?;
+            if !self.preamble.is_complete() {
+                let fields = self.fields.iter().map(|field| match field.place {
+                    Place::Scratch => &self.scratch[field.from..field.to],
+                    Place::Plain | Place::Enclosed => &self.buffer[field.from..field.to],
+                });
+                let fields: Vec<&[u8]> = fields.collect();
+                self.preamble.consume(&fields)?;
             } else if from < to {
                 break (from, to);
             }
         };
+        self.has_data = true;
         Ok(Some(Record {
             line: &self.buffer[from..to],
             buffer: &self.buffer,
             scratch: &self.scratch,
             fields: &self.fields,
             trim: self.shape.trim_double_quotes,
+            stray_quote: self.shape.enclose.is_some_and(|quote| self.tails().any(|tail| tail.contains(&quote))),
         }))
+    }
+
+    /// The text after closing quotes in the current record.
+    fn tails(&self) -> impl Iterator<Item = &[u8]> {
+        self.overruns.iter().map(|overrun| &self.buffer[overrun.tail.clone()])
+    }
+
+    /// Fail if an unclosed quote joined several rows. Rejecting the record would count all of them as one filtered row.
+    fn check_quotes(&self) -> Result<()> {
+        for Overrun { quoted, tail } in &self.overruns {
+            let spans_lines = find(&self.buffer[quoted.clone()], 0, &self.shape.delimiter).is_some();
+            if spans_lines && !self.buffer[tail.clone()].trim_ascii().is_empty() {
+                return Err(Error::invalid(format!(
+                    "record {} has an unclosed quote that runs into the following lines; close or escape it, or check \
+                     the enclose and escape options",
+                    self.records
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fail if lines end differently than declared, in the places where the field count would not reveal it.
+    fn check_line_ends(&self, from: usize, to: usize) -> Result<()> {
+        let delimiter = self.shape.delimiter.as_slice();
+        let is_break = |byte: &u8| matches!(byte, b'\r' | b'\n');
+        let file_is_one_field = self.records == 1 && to == self.buffer.len() && self.fields.len() == 1;
+        let mut wrong = delimiter == b"\r" && self.buffer[from..to].starts_with(b"\n");
+        if !self.preamble.is_complete() || (file_is_one_field && delimiter.iter().all(is_break)) {
+            let plain = self.fields.iter().filter(|field| field.place == Place::Plain);
+            let mut unquoted = plain.map(|field| &self.buffer[field.from..field.to]).chain(self.tails());
+            wrong |= unquoted.any(|text| text.trim_ascii_end().iter().any(is_break));
+        }
+        if wrong {
+            return Err(Error::invalid(format!(
+                "record {} contains a carriage return (CR) or line feed (LF) that does not match line_delimiter '{}'; \
+                 set line_delimiter to the file's line ending: \\n, \\r\\n or \\r",
+                self.records,
+                delimiter.escape_ascii()
+            )));
+        }
+        Ok(())
     }
 
     /// Find the next record and its fields: from, to.
@@ -140,7 +222,7 @@ impl Reader {
         let Some((to, next)) = found else {
             if self.buffer.len() - self.start > LINE_BYTES {
                 return Err(Error::limit(format!(
-                    "a line is longer than {LINE_BYTES} bytes; is line_delimiter right?"
+                    "a line is longer than {LINE_BYTES} bytes; check line_delimiter, and look for an unclosed quote"
                 )));
             }
             return Ok(None);
@@ -188,6 +270,7 @@ impl Reader {
     fn walk(&mut self) -> Option<(usize, usize)> {
         self.fields.clear();
         self.scratch.clear();
+        self.overruns.clear();
         let mut at = self.start;
         loop {
             let field = self.enclosed(at)?;
@@ -200,6 +283,7 @@ impl Reader {
                 Some(field) if rest == to => self.fields.push(field),
                 // Text after the closing byte: the field is what was enclosed and that text.
                 Some(field) => {
+                    self.overruns.push(Overrun { quoted: at..rest, tail: rest..to });
                     let from = self.scratch.len();
                     let inner = match field.place {
                         Place::Scratch => self.scratch[field.from..field.to].to_vec(),
@@ -314,24 +398,27 @@ mod tests {
         Shape { enclose: Some(b'"'), escape: Some(b'\\'), ..shape(",", "\n") }
     }
 
-    /// All records; NULL is "NULL", other fields are in brackets.
+    /// All records; NULL is "NULL", other fields are in brackets. An error is the last record.
     fn read(shape: &Shape, text: &[u8], chunk: usize) -> Vec<Vec<String>> {
         let mut reader = Reader::new(shape.clone());
         let mut records = Vec::new();
-        let mut drain = |reader: &mut Reader| {
-            while let Some(record) = reader.next_record().unwrap() {
+        let mut drain = |reader: &mut Reader| -> Result<()> {
+            while let Some(record) = reader.next_record()? {
                 let show = |field: Option<&[u8]>| {
                     field.map_or("NULL".to_owned(), |text| format!("[{}]", String::from_utf8_lossy(text)))
                 };
                 records.push((0..record.width()).map(|number| show(record.field(number))).collect());
             }
+            Ok(())
         };
-        for part in text.chunks(chunk) {
+        let fed = text.chunks(chunk).try_for_each(|part| {
             reader.feed(part);
-            drain(&mut reader);
-        }
+            drain(&mut reader)
+        });
         reader.finish();
-        drain(&mut reader);
+        if let Err(error) = fed.and_then(|()| drain(&mut reader)) {
+            records.push(vec![error.message().to_owned()]);
+        }
         records
     }
 

@@ -1,6 +1,6 @@
 //! Stream load: one file over HTTP into one table.
 //!
-//! Bottom to top: [`unpack`], [`csv`], [`text`], [`json`], [`columnar`] with [`options`] (headers), [`words`] and [`expression`],
+//! Bottom to top: [`unpack`], `sniff`, `preamble`, `int96`, [`csv`], [`text`], [`json`], [`columnar`] with [`options`] (headers), [`words`] and [`expression`],
 //! bytes to batches, pure | [`frontend`],
 //! [`intake`], [`reply`] | [`run`] (one load) | [`http`].
 
@@ -9,11 +9,14 @@ pub mod csv;
 pub mod expression;
 pub mod frontend;
 pub mod http;
+mod int96;
 pub mod intake;
 pub mod json;
 pub mod options;
+mod preamble;
 pub mod reply;
 pub mod run;
+mod sniff;
 pub mod text;
 pub mod unpack;
 pub mod words;

@@ -107,6 +107,8 @@ pub struct Shape {
     pub trim_double_quotes: bool,
     /// Rows at the beginning that are not data.
     pub skip_lines: u64,
+    /// How many of those, at their end, are the header: 1 for names, 2 for names and types.
+    pub header_lines: u64,
 }
 
 impl Default for Shape {
@@ -118,6 +120,7 @@ impl Default for Shape {
             escape: None,
             trim_double_quotes: false,
             skip_lines: 0,
+            header_lines: 0,
         }
     }
 }
@@ -164,7 +167,8 @@ impl Options {
         shape.enclose = one_byte("enclose", header("enclose"))?;
         shape.escape = one_byte("escape", header("escape"))?;
         shape.trim_double_quotes = flag("trim_double_quotes", text("trim_double_quotes")?)?.unwrap_or(false);
-        shape.skip_lines = number("skip_lines", text("skip_lines")?)?.unwrap_or(0) + names;
+        shape.skip_lines = number("skip_lines", text("skip_lines")?)?.unwrap_or(0).saturating_add(names);
+        shape.header_lines = names;
         if shape.separator == shape.delimiter {
             return Err(Error::invalid("column_separator and line_delimiter are the same"));
         }

@@ -2,7 +2,8 @@
 
 use super::csv::{Reader, Record};
 use super::expression::{Clock, Expression, Problem};
-use super::options::{Assigned, Options};
+use super::options::{Assigned, Options, Shape};
+use super::sniff::{self, SAMPLE_BYTES};
 use crate::limits::{PARSE_BYTES, PARSE_ROWS};
 use crate::load::rejects::{Rejects, with_line};
 use arrow::array::RecordBatch;
@@ -92,6 +93,9 @@ pub(super) fn default_of(schema: &Schema, name: &str, clock: Clock) -> Option<St
 #[derive(Debug)]
 pub struct TextParser {
     reader: Reader,
+    shape: Shape,
+    /// The start of the file, until it has been checked.
+    sample: Option<Vec<u8>>,
     schema: Arc<Schema>,
     builder: BatchBuilder,
     rules: Rules,
@@ -107,7 +111,9 @@ impl TextParser {
             .clone()
             .unwrap_or_else(|| schema.columns.iter().map(|column| column.name.clone()).collect());
         Ok(TextParser {
-            reader: Reader::new(options.shape.clone()),
+            reader: Reader::with_columns(options.shape.clone(), &file_columns, options.columns.is_some()),
+            shape: options.shape.clone(),
+            sample: Some(Vec::new()),
             builder: BatchBuilder::new(&schema),
             rules: Rules::new(&schema, options, &file_columns)?,
             schema,
@@ -119,6 +125,13 @@ impl TextParser {
     /// More of the file; full batches go to `emit`.
     pub fn feed(&mut self, chunk: &[u8], emit: impl FnMut(RecordBatch) -> Result<()>) -> Result<()> {
         self.reader.feed(chunk);
+        if let Some(sample) = &mut self.sample {
+            let missing = SAMPLE_BYTES - sample.len();
+            sample.extend(chunk.iter().take(missing));
+            if chunk.len() < missing {
+                return Ok(());
+            }
+        }
         self.drain(emit)
     }
 
@@ -133,6 +146,9 @@ impl TextParser {
     }
 
     fn drain(&mut self, mut emit: impl FnMut(RecordBatch) -> Result<()>) -> Result<()> {
+        if let Some(sample) = self.sample.take() {
+            sniff::check(&sample, &self.shape)?;
+        }
         let mut looked = 0;
         while let Some(record) = self.reader.next_record()? {
             self.total += 1;
@@ -155,6 +171,7 @@ impl TextParser {
 
 /// Why a record is left out.
 pub(super) enum Refusal {
+    StrayQuote,
     Width { found: usize, wanted: usize },
     Field { column: usize, source: Option<usize>, misfit: Misfit },
     Made { column: usize, text: String, misfit: Misfit },
@@ -170,6 +187,7 @@ impl Refusal {
     /// One sentence for people; `field` gives the fields of the record.
     pub(super) fn describe<'f>(&self, schema: &Schema, field: impl Fn(usize) -> Option<&'f [u8]>) -> String {
         match self {
+            Refusal::StrayQuote => "an enclosed field contains a quote that is neither doubled nor escaped".to_owned(),
             Refusal::Width { found, wanted } => {
                 let relation = if found < wanted { "less" } else { "more" };
                 format!(
@@ -186,6 +204,9 @@ impl Refusal {
 }
 
 fn row(builder: &mut BatchBuilder, record: &Record<'_>, rules: &Rules) -> Result<(), Refusal> {
+    if record.stray_quote {
+        return Err(Refusal::StrayQuote);
+    }
     if record.width() != rules.width {
         return Err(Refusal::Width { found: record.width(), wanted: rules.width });
     }

@@ -1,6 +1,5 @@
 //! JSON documents into batches of whole rows. Documents that do not fit are left out and counted.
 
-use super::path::Path;
 use super::split::{Frame, Splitter};
 use super::value::{Value, document, elements, members};
 use crate::limits::{PARSE_BYTES, PARSE_ROWS};
@@ -155,18 +154,24 @@ impl Shape<'_> {
                 if matches!(document, Value::Array(_)) { "; set strip_outer_array for an array of rows" } else { "" };
             return Err(Error::invalid(format!("a row must be a JSON object{hint}")));
         };
-        if let Some(paths) = &self.json.paths {
+        let found: Vec<Option<Value<'t>>> = if let Some(paths) = &self.json.paths {
             let document = Value::Object(text);
-            let field = |(at, path): (usize, &Path)| Ok(self.field(at, path.find(&document)?));
-            return paths.iter().enumerate().map(field).collect();
-        }
-        let members = members(text)?;
-        let value = |name: &String| {
-            let exact = members.iter().find(|(known, _)| known == name);
-            exact.or_else(|| members.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)))
+            paths.iter().map(|path| path.find(&document)).collect::<Result<_>>()?
+        } else {
+            let members = members(text)?;
+            let value = |name: &String| {
+                let exact = members.iter().find(|(known, _)| known == name);
+                exact.or_else(|| members.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)))
+            };
+            self.names.iter().map(|name| value(name).map(|(_, value)| value.clone())).collect()
         };
-        let fields = self.names.iter().enumerate();
-        Ok(fields.map(|(at, name)| self.field(at, value(name).map(|(_, value)| value.clone()))).collect())
+        if found.iter().all(Option::is_none) {
+            return Err(Error::invalid(match self.json.paths {
+                Some(_) => "no path in jsonpaths matches this object; check jsonpaths and json_root",
+                None => "no key of this object matches a column; set json_root, jsonpaths or columns",
+            }));
+        }
+        Ok(found.into_iter().enumerate().map(|(at, value)| self.field(at, value)).collect())
     }
 
     fn field<'t>(&self, at: usize, found: Option<Value<'t>>) -> Option<Cow<'t, [u8]>> {

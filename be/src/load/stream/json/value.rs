@@ -177,9 +177,15 @@ impl<'a> Scanner<'a> {
             b'u' => {
                 let first = self.hex()?;
                 let code = if (0xd800..0xdc00).contains(&first) && self.text[self.at..].starts_with("\\u") {
+                    let next = self.at;
                     self.at += 2;
                     let second = self.hex()?;
-                    0x1_0000 + ((first - 0xd800) << 10) + second.wrapping_sub(0xdc00) % 0x400
+                    if (0xdc00..0xe000).contains(&second) {
+                        0x1_0000 + ((first - 0xd800) << 10) + (second - 0xdc00)
+                    } else {
+                        self.at = next;
+                        first
+                    }
                 } else {
                     first
                 };

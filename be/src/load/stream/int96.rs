@@ -1,0 +1,75 @@
+//! INT96 timestamps in Parquet files, as Hive, Impala and Spark write them.
+//!
+//! The Parquet reader returns them as 64-bit nanoseconds, which wrap outside the years 1677 to 2262. Its coarser units
+//! truncate, while loads round. So these columns are read a second time as seconds, which cannot wrap, and the
+//! nanoseconds only supply the fraction.
+
+use arrow::array::{Array, AsArray, RecordBatch, TimestampMicrosecondArray};
+use arrow::compute::binary;
+use arrow::datatypes::{DataType, Schema, TimeUnit, TimestampNanosecondType, TimestampSecondType};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::{
+    ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+};
+use parquet::basic::Type;
+use parquet::errors::{ParquetError, Result};
+use std::fs::File;
+use std::sync::Arc;
+
+/// Reads the INT96 columns of a file as seconds, in step with the main reader.
+pub(super) struct Int96Columns {
+    seconds: ParquetRecordBatchReader,
+    /// Their positions in the main reader's batches.
+    positions: Vec<usize>,
+}
+
+impl Int96Columns {
+    /// For a main reader of the `wanted` columns (ascending) in batches of `rows`; `None` if none of them can wrap.
+    pub(super) fn open(
+        file: &File,
+        metadata: &ArrowReaderMetadata,
+        wanted: &[usize],
+        rows: usize,
+    ) -> Result<Option<Int96Columns>> {
+        let stored = metadata.parquet_schema().root_schema().get_fields();
+        let mut fields = metadata.schema().fields().to_vec();
+        let mut positions = Vec::new();
+        for (position, &at) in wanted.iter().enumerate() {
+            let nanos = matches!(fields[at].data_type(), DataType::Timestamp(TimeUnit::Nanosecond, _));
+            if nanos && stored[at].is_primitive() && stored[at].get_physical_type() == Type::INT96 {
+                let kind = DataType::Timestamp(TimeUnit::Second, None);
+                fields[at] = Arc::new(fields[at].as_ref().clone().with_data_type(kind));
+                positions.push(position);
+            }
+        }
+        if positions.is_empty() {
+            return Ok(None);
+        }
+        let mask = ProjectionMask::roots(metadata.parquet_schema(), positions.iter().map(|position| wanted[*position]));
+        let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
+        let metadata = ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)?;
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file.try_clone()?, metadata);
+        Ok(Some(Int96Columns { seconds: builder.with_projection(mask).with_batch_size(rows).build()?, positions }))
+    }
+
+    /// The main reader's next batch, with its INT96 columns as microseconds. Values too large for that saturate.
+    pub(super) fn correct(&mut self, batch: &RecordBatch) -> Result<RecordBatch> {
+        let seconds =
+            self.seconds.next().ok_or_else(|| ParquetError::EOF("an INT96 column ends early".to_owned()))??;
+        let (mut columns, mut fields) = (batch.columns().to_vec(), batch.schema().fields().to_vec());
+        for (&at, seconds) in self.positions.iter().zip(seconds.columns()) {
+            let nanos = batch.column(at).as_primitive::<TimestampNanosecondType>();
+            let micros: TimestampMicrosecondArray =
+                binary(seconds.as_primitive::<TimestampSecondType>(), nanos, to_micros)?;
+            let micros = micros.with_timezone_opt(nanos.timezone());
+            fields[at] = Arc::new(fields[at].as_ref().clone().with_data_type(micros.data_type().clone()));
+            columns[at] = Arc::new(micros);
+        }
+        Ok(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?)
+    }
+}
+
+fn to_micros(seconds: i64, wrapped_nanos: i64) -> i64 {
+    let fraction = wrapped_nanos.wrapping_sub(seconds.wrapping_mul(1_000_000_000));
+    seconds.saturating_mul(1_000_000).saturating_add((fraction + 500).div_euclid(1_000))
+}

@@ -1,0 +1,107 @@
+//! The lines of a CSV file before its data: those that `skip_lines` drops, then the header. Pure.
+//!
+//! These lines are not counted in the reply, so a row dropped with them would be lost unnoticed. Where the file
+//! contradicts the load's options, the load fails instead.
+
+use super::options::Shape;
+use coffer_stdx::{Error, Result};
+
+/// Consumes and checks the lines before the data.
+#[derive(Debug, Default)]
+pub(super) struct Preamble {
+    to_skip: u64,
+    header_lines: u64,
+    header_seen: u64,
+    /// The columns that the file should have, in lower case; empty if unknown.
+    columns: Vec<String>,
+    /// The `columns` option gave their order.
+    explicit_order: bool,
+    /// `skip_lines` dropped a line that may have been the header.
+    header_in_doubt: bool,
+    /// A dropped line does not look like a title or header of this file.
+    implausible: bool,
+}
+
+impl Preamble {
+    pub(super) fn new(shape: &Shape, columns: &[String], explicit_order: bool) -> Preamble {
+        Preamble {
+            to_skip: shape.skip_lines.saturating_sub(shape.header_lines),
+            header_lines: shape.header_lines,
+            columns: columns.iter().map(|name| name.to_lowercase()).collect(),
+            explicit_order,
+            ..Preamble::default()
+        }
+    }
+
+    /// Whether the next line is data.
+    pub(super) fn is_complete(&self) -> bool {
+        self.to_skip == 0 && self.header_seen == self.header_lines
+    }
+
+    /// Consume the next line. A blank one counts for `skip_lines`, but is never a header.
+    pub(super) fn consume(&mut self, fields: &[&[u8]]) -> Result<()> {
+        let blank = matches!(fields, [only] if only.trim_ascii().is_empty());
+        self.implausible |= fields.iter().any(|field| std::str::from_utf8(field).is_err());
+        if self.to_skip > 0 {
+            self.to_skip -= 1;
+            self.header_in_doubt |= self.header_lines > 0 && !blank && fields.len() == self.columns.len();
+            self.implausible |= self.to_skip == 0 && self.header_lines == 0 && fields.len() > self.columns.len();
+            return Ok(());
+        }
+        if blank {
+            return Ok(());
+        }
+        self.header_seen += 1;
+        self.implausible |= fields.len() != self.columns.len();
+        let words = fields.iter().map(|field| String::from_utf8_lossy(field).trim().trim_matches('"').to_lowercase());
+        let words: Vec<String> = words.collect();
+        if self.header_seen == 1 { self.check_names(&words) } else { check_types(&words) }
+    }
+
+    /// The file ended without a row: fail unless it really has none.
+    pub(super) fn check_empty_file(&self) -> Result<()> {
+        if self.header_in_doubt {
+            return Err(ambiguous_header());
+        }
+        if self.implausible && !self.columns.is_empty() {
+            return Err(Error::invalid(format!(
+                "the whole file was skipped as a header, but it is not a UTF-8 header of {} columns; check format, \
+                 compress_type, line_delimiter and column_separator",
+                self.columns.len()
+            )));
+        }
+        Ok(())
+    }
+
+    fn check_names(&mut self, names: &[String]) -> Result<()> {
+        let known = self.columns.iter().filter(|column| names.contains(column)).count();
+        if std::mem::take(&mut self.header_in_doubt) && known * 2 <= names.len() {
+            return Err(ambiguous_header());
+        }
+        let same_set = known == self.columns.len() && known == names.len();
+        if same_set && !self.explicit_order && names != self.columns.as_slice() {
+            return Err(Error::invalid(format!(
+                "the header lists the table's columns in a different order, but CSV fields are loaded by position; \
+                 set columns:{}",
+                names.join(",")
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn check_types(types: &[String]) -> Result<()> {
+    if types.iter().any(|name| name.trim_start_matches('-').starts_with(|c: char| c.is_ascii_digit())) {
+        return Err(Error::invalid(
+            "format is csv_with_names_and_types, but the line after the names holds values, not types; use csv_with_names",
+        ));
+    }
+    Ok(())
+}
+
+fn ambiguous_header() -> Error {
+    Error::invalid(
+        "no header with the column names follows the lines that skip_lines drops, so rows could be lost; this format skips \
+         its header by itself: remove skip_lines, or use format:csv and count the header in skip_lines",
+    )
+}

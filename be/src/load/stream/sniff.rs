@@ -1,0 +1,71 @@
+//! Recognizes files that are sent as CSV but are not UTF-8 text: compressed data, binary formats, UTF-16 and UTF-32. Pure.
+
+use super::options::Shape;
+use coffer_stdx::{Error, Result};
+
+/// How much of the start of a file is inspected.
+pub(super) const SAMPLE_BYTES: usize = 4_096;
+
+const CONVERT: &str = "convert it to UTF-8, for example with iconv";
+const DECOMPRESS: &str = "decompress it first; compress_type supports gz, lz4 and zstd";
+const EXTRACT: &str = "extract or export the data as uncompressed CSV";
+
+/// Offset, magic bytes, the kind of file, and what to do. The first match counts.
+const SIGNATURES: &[(usize, &[u8], &str, &str)] = &[
+    (0, b"\xff\xfe\0\0", "UTF-32 text", CONVERT),
+    (0, b"\0\0\xfe\xff", "UTF-32 text", CONVERT),
+    (0, b"\xff\xfe", "UTF-16 text", CONVERT),
+    (0, b"\xfe\xff", "UTF-16 text", CONVERT),
+    (0, b"\x1f\x8b", "gzip data", "set compress_type:gz, or decompress it first"),
+    (0, b"\x28\xb5\x2f\xfd", "zstd data", "set compress_type:zstd, or decompress it first"),
+    (0, b"\x04\x22\x4d\x18", "lz4 data", "set compress_type:lz4, or decompress it first"),
+    (4, b"1AY&SY", "bzip2 data", DECOMPRESS),
+    (0, b"\xfd7zXZ\0", "xz data", DECOMPRESS),
+    (0, b"\x89LZO", "lzop data", DECOMPRESS),
+    (0, b"\xff\x06\0\0sNaPpY", "Snappy data", DECOMPRESS),
+    (0, b"\x78\x9c", "zlib (deflate) data", DECOMPRESS),
+    (0, b"PK\x03\x04", "a zip archive or an Excel workbook", EXTRACT),
+    (0, b"\xd0\xcf\x11\xe0", "an Excel workbook", EXTRACT),
+    (0, b"7z\xbc\xaf", "a 7z archive", EXTRACT),
+    (257, b"ustar\0", "a tar archive", EXTRACT),
+    (257, b"ustar  \0", "a tar archive", EXTRACT),
+    (0, b"ARROW1\0\0", "an Arrow file", EXTRACT),
+    (0, b"PAR1\x15", "a Parquet file", "set format:parquet"),
+];
+
+/// Fail if a file that starts with `sample` is recognizably something other than UTF-8 text.
+pub(super) fn check(sample: &[u8], shape: &Shape) -> Result<()> {
+    let refuse = |kind: &str, advice: &str| Err(Error::invalid(format!("the file is {kind}, not UTF-8 CSV; {advice}")));
+    for &(offset, magic, kind, advice) in SIGNATURES {
+        if sample.get(offset..).is_some_and(|rest| rest.starts_with(magic)) {
+            return refuse(kind, advice);
+        }
+    }
+    let separators = [shape.separator.as_slice(), shape.delimiter.as_slice()].concat();
+    // Without a byte order mark the evidence is NUL bytes, which prove nothing if they are separators.
+    if !sample.contains(&0) || separators.contains(&0) {
+        return Ok(());
+    }
+    let (quads, pairs) = (sample.as_chunks::<4>().0, sample.as_chunks::<2>().0);
+    for decode in [u32::from_le_bytes, u32::from_be_bytes] {
+        if quads.len() > 1 && quads.iter().all(|quad| char::from_u32(decode(*quad)).is_some_and(|c| c != '\0')) {
+            return refuse("UTF-32 text", CONVERT);
+        }
+    }
+    for decode in [u16::from_le_bytes, u16::from_be_bytes] {
+        let units: Vec<u16> = pairs.iter().copied().map(decode).collect();
+        if is_utf16(sample, &units, &separators) {
+            return refuse("UTF-16 text", CONVERT);
+        }
+    }
+    Ok(())
+}
+
+/// Whether most characters, or most separators, are one byte padded to 16 bits. UTF-8 with NUL-padded values is neither.
+fn is_utf16(sample: &[u8], units: &[u16], separators: &[u8]) -> bool {
+    let padded: Vec<u8> = units.iter().filter_map(|unit| u8::try_from(*unit).ok()).collect();
+    let count = |bytes: &[u8]| bytes.iter().filter(|byte| separators.contains(byte)).count();
+    padded.len() > 1
+        && !padded.contains(&0)
+        && (padded.len() * 4 > units.len() * 3 || count(&padded) * 2 > count(sample))
+}
