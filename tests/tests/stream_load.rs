@@ -280,3 +280,21 @@ async fn every_process_says_that_it_is_well() -> Outcome {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn names_in_the_url_and_in_headers_may_be_non_ascii() -> Outcome {
+    let cluster = Cluster::builder().brokers(0).start().await?;
+    let mut sql = cluster.sql();
+    sql.run("CREATE DATABASE `商店`").await?;
+    sql.run(
+        "CREATE TABLE `商店`.`städte` (k INT NOT NULL, `名称` VARCHAR(20)) DUPLICATE KEY(k)
+         PARTITION BY RANGE(k) (PARTITION `früh` VALUES LESS THAN ('10')) DISTRIBUTED BY HASH(k) BUCKETS 1",
+    )
+    .await?;
+    let load =
+        StreamLoad::new(cluster.frontend(), "商店", "städte").header("label", "标签").header("partitions", "früh");
+    let load = load.header("columns", "k, ชื่อ, 名称 = trim(ชื่อ)").header("where", "名称 = 'Köln'");
+    assert_eq!(load.must_succeed("1| Köln\n2|Oslo\n").await?["Label"], "标签");
+    assert_eq!(sql.table("SELECT * FROM `商店`.`städte`").await?, [["1", "Köln"]]);
+    Ok(())
+}

@@ -101,8 +101,8 @@ fn end_request(
 ) -> Result<v1::EndLoadRequest> {
     let credentials = credentials(headers)?;
     let header = |name: &str| {
-        let value = headers.get(name).map(|value| value.to_str().map(str::trim));
-        let value = value.transpose().map_err(|_| Error::invalid(format!("header '{name}' is not plain text")))?;
+        let value = headers.get(name).map(|value| std::str::from_utf8(value.as_bytes()).map(str::trim));
+        let value = value.transpose().map_err(|_| Error::invalid(format!("header '{name}' is not UTF-8")))?;
         Ok::<_, Error>(value.filter(|value| !value.is_empty()))
     };
     let commit = match header("txn_operation")?.unwrap_or_default().to_ascii_lowercase().as_str() {
@@ -235,8 +235,8 @@ mod tests {
         };
         let found = ask(&[("txn_id", " 7 "), ("txn_operation", "Commit")]).unwrap();
         assert_eq!((found.transaction_id, found.commit, found.again), (7, true, false));
-        let found = ask(&[("label", "l"), ("txn_operation", "abort")]).unwrap();
-        assert_eq!((found.transaction_id, found.label.as_str(), found.commit), (0, "l", false));
+        let found = ask(&[("label", "标签"), ("txn_operation", "abort")]).unwrap();
+        assert_eq!((found.transaction_id, found.label.as_str(), found.commit), (0, "标签", false));
         for (pairs, text) in [
             (&[("txn_operation", "commit")][..], "one of the headers"),
             (&[("txn_id", "7")], "neither commit nor abort"),

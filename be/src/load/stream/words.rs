@@ -174,7 +174,7 @@ impl<'a> Words<'a> {
 
     /// The letters, digits and underscores up to something else, and what follows them; digits do not begin a word.
     fn plain(&self) -> (&'a str, &'a str) {
-        let part = |c: char| c.is_alphanumeric() || c == '_' || c == '$';
+        let part = |c: char| c.is_alphanumeric() || c == '_' || c == '$' || !(c.is_ascii() || c.is_whitespace());
         let begins = self.rest.starts_with(|c: char| part(c) && !c.is_ascii_digit());
         let end = if begins { self.rest.find(|c| !part(c)).unwrap_or(self.rest.len()) } else { 0 };
         let (plain, after) = self.rest.split_at(end);
