@@ -47,6 +47,16 @@ async fn until_nobody_listens(address: &str) {
     }
 }
 
+/// Take over the port that the broker closed and hang up on the writer's pings. The second ping shows that the writer saw
+/// the first one fail and carried on.
+async fn until_a_ping_has_failed(address: &str) -> std::io::Result<()> {
+    let listener = tokio::net::TcpListener::bind(address).await?;
+    for _ in 0..2 {
+        drop(within(listener.accept()).await?);
+    }
+    Ok(())
+}
+
 /// What is there, without a broker.
 async fn names(dir: &Path) -> Result<Vec<String>> {
     let access = LocalAccess { roots: vec![dir.to_owned()], ..LocalAccess::default() };
@@ -77,8 +87,7 @@ async fn streams_that_run_end_well_after_sigterm() -> Result<()> {
     let late = broker.store(location(dir.path()), &[])?;
     let refused = within(late.put("late", from_bytes("x"), ANY)).await.unwrap_err();
     assert!(refused.kind().is_transient() && refused.message().contains(&broker.address), "{refused}");
-    // Long enough for the writer to have asked whether the broker is still there.
-    tokio::time::sleep(Duration::from_secs(4)).await;
+    until_a_ping_has_failed(&broker.address).await?;
     assert!(!put.is_finished());
     while let Some(chunk) = within(read.try_next()).await? {
         bytes += chunk.len();
