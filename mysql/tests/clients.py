@@ -1,23 +1,12 @@
-"""Python clients against the toy server; called by clients.rs with the two ports."""
+"""Python clients against the toy server; called by clients.rs with a driver's module name and the port."""
 
 import datetime
 import decimal
-import importlib
 import sys
 
-PORTS = [int(port) for port in sys.argv[1:]]
 MOMENT = datetime.datetime(2024, 2, 29, 23, 59, 58, 120000)
 SPAN = -datetime.timedelta(hours=25, minutes=1, seconds=2, microseconds=500000)
 BIG = 20 * 1024 * 1024
-
-
-def have(module):
-    try:
-        importlib.import_module(module)
-    except ImportError as error:
-        print(f"SKIPPED: {error}")
-        return False
-    return True
 
 
 def check(found, expected):
@@ -69,12 +58,12 @@ def pymysql_client(port):
         connection.select_db("other")
         cursor.execute("select user")
         check(cursor.fetchone(), ("root@other",))
-        for sql, code in [("boom", 1105), (" -- nothing", 1065)]:
-            try:
-                cursor.execute(sql)
-                raise AssertionError("no error")
-            except pymysql.err.Error as error:
-                check(error.args[0], code)
+        check(cursor.execute(" -- nothing"), 0)
+        try:
+            cursor.execute("boom")
+            raise AssertionError("no error")
+        except pymysql.err.Error as error:
+            check(error.args[0], 1105)
     with connect("root") as connection, connection.cursor() as cursor:
         try:
             cursor.execute("select 1; select 2")
@@ -84,6 +73,9 @@ def pymysql_client(port):
 
 
 def connector_client(port, pure):
+    if not pure:
+        # First, so that it loads its bundled OpenSSL before Python loads the system's, which may be too old for it.
+        import _mysql_connector
     import mysql.connector
 
     def connect(user, password="", **more):
@@ -129,11 +121,9 @@ def connector_client(port, pure):
     connection.close()
 
 
-for port in PORTS:
-    if have("pymysql"):
-        pymysql_client(port)
-        print(f"PyMySQL ok on {port}")
-    if have("mysql"):
-        for pure in [True, False] if have("_mysql_connector") else [True]:
-            connector_client(port, pure)
-            print(f"connector ok on {port}, pure: {pure}")
+CLIENTS = {
+    "pymysql": pymysql_client,
+    "mysql.connector": lambda port: connector_client(port, pure=True),
+    "_mysql_connector": lambda port: connector_client(port, pure=False),
+}
+CLIENTS[sys.argv[1]](int(sys.argv[2]))

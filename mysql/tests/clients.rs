@@ -1,7 +1,6 @@
 //! Clients that operators use, against the toy server: the mariadb shell, PyMySQL, MySQL's own Python connector.
 //!
-//! A client that is not installed is skipped, and said so. `MYSQL_PYTHON` names a Python that has the packages
-//! PyMySQL and mysql-connector-python; `python3` is tried without it.
+//! `tests/run` installs them. A missing client goes into the skip report, and fails the test with `CI=true`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,14 +8,19 @@
 mod toy;
 
 use coffer_mysql::Plugin;
+use coffer_stdx::testing;
 use std::process::{Command, Output};
 
-/// Run a client; `None` when it is not installed.
+/// Run a client; `None`, reported as a skip, when it is not installed.
 async fn run(mut command: Command) -> Option<Output> {
+    let program = command.get_program().to_string_lossy().into_owned();
     let run = tokio::task::spawn_blocking(move || command.output()).await.unwrap();
     match run {
         Ok(output) => Some(output),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            testing::not_installed(&program);
+            None
+        }
         Err(error) => panic!("{error}"),
     }
 }
@@ -34,7 +38,6 @@ async fn the_mariadb_shell_works() {
     for plugin in [Plugin::Native, Plugin::CachingSha2] {
         let port = toy::listen(0, plugin).await.unwrap();
         let Some((out, err)) = shell(port, &["-uroot", "-Ddb", "-e", "select user\\G"]).await else {
-            eprintln!("SKIPPED: no mariadb client");
             return;
         };
         assert!(out.contains("user: root@db"), "{out} {err}");
@@ -75,20 +78,37 @@ async fn the_mariadb_shell_works() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn python_clients_work() {
-    let python = std::env::var("MYSQL_PYTHON").unwrap_or_else(|_| "python3".to_owned());
-    let native = toy::listen(0, Plugin::Native).await.unwrap();
-    let sha2 = toy::listen(0, Plugin::CachingSha2).await.unwrap();
-    let mut command = Command::new(python);
-    // Asked at run time: a cached test may run in another checkout than it was built in.
-    command.arg(format!("{}/tests/clients.py", std::env::var("CARGO_MANIFEST_DIR").unwrap()));
-    command.args([native.to_string(), sha2.to_string()]);
-    let Some(output) = run(command).await else {
-        eprintln!("SKIPPED: no python3");
+/// Run the checks that `clients.py` has for the driver in this Python module.
+async fn python_client(module: &str) {
+    let mut probe = Command::new(testing::python());
+    probe.args(["-c", &format!("import {module}")]);
+    let Some(imported) = run(probe).await else { return };
+    if !imported.status.success() {
+        testing::not_installed(module);
         return;
-    };
-    let text = String::from_utf8_lossy(&output.stdout);
-    eprintln!("{text}");
-    assert!(output.status.success(), "{text} {}", String::from_utf8_lossy(&output.stderr));
+    }
+    for plugin in [Plugin::Native, Plugin::CachingSha2] {
+        let port = toy::listen(0, plugin).await.unwrap();
+        let mut command = Command::new(testing::python());
+        // Asked at run time: a cached test may run in another checkout than it was built in.
+        command.arg(format!("{}/tests/clients.py", std::env::var("CARGO_MANIFEST_DIR").unwrap()));
+        command.arg(module).arg(port.to_string());
+        let output = run(command).await.unwrap();
+        assert!(output.status.success(), "{plugin:?}: {}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pymysql_works() {
+    python_client("pymysql").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pure_python_connector_works() {
+    python_client("mysql.connector").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_c_extension_of_the_connector_works() {
+    python_client("_mysql_connector").await;
 }

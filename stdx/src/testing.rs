@@ -13,10 +13,29 @@ pub fn server(variable: &str, test: &str) -> Option<String> {
     if let Some(value) = std::env::var(variable).ok().filter(|value| !value.is_empty()) {
         return Some(value);
     }
-    let reason = format!("no server: {variable} is not set (tests/run starts the servers)");
-    assert!(!std::env::var("CI").is_ok_and(|ci| ci == "true"), "{test}: {reason}");
-    skip(test, &reason);
+    skip_outside_ci(test, &format!("no server: {variable} is not set (tests/run starts the servers)"));
     None
+}
+
+/// The Python that has the drivers which `tests/run` installs, or else the system's.
+pub fn python() -> String {
+    std::env::var("COFFER_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned())
+}
+
+/// Report the running test as skipped because a program or package is missing.
+///
+/// # Panics
+/// With `CI=true`.
+#[track_caller]
+pub fn not_installed(what: &str) {
+    let file = std::panic::Location::caller().file();
+    let test = format!("{file} {}", std::thread::current().name().unwrap_or_default());
+    skip_outside_ci(&test, &format!("{what} is not installed (tests/run installs it)"));
+}
+
+fn skip_outside_ci(test: &str, reason: &str) {
+    assert!(!std::env::var("CI").is_ok_and(|ci| ci == "true"), "{test}: {reason}");
+    skip(test, reason);
 }
 
 /// Report a test as skipped.

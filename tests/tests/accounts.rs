@@ -279,7 +279,10 @@ async fn with_client(program: &str, arguments: &[&str]) -> anyhow::Result<Option
                 format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
             Ok(Some((output.status.success(), text)))
         }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound && std::env::var_os("CI").is_none() => Ok(None),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            coffer_stdx::testing::not_installed(program);
+            Ok(None)
+        }
         Err(error) => Err(error).with_context(|| program.to_owned()),
     }
 }
@@ -317,10 +320,10 @@ async fn the_mariadb_client_logs_in_with_both_plugins_and_asks_for_help() -> Out
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pymysql_logs_in_with_both_plugins() -> Outcome {
-    let python = std::env::var("COFFER_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned());
+    let python = coffer_stdx::testing::python();
     let present = with_client(&python, &["-c", "import pymysql"]).await?.is_some_and(|(good, _)| good);
     if !present {
-        anyhow::ensure!(std::env::var_os("CI").is_none(), "pymysql is not installed: run tests/run");
+        coffer_stdx::testing::not_installed("pymysql");
         return Ok(());
     }
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;

@@ -153,7 +153,8 @@ fn files_below(dir: &Path) -> usize {
 async fn a_full_disk_fails_the_load_and_keeps_what_was_there() -> Outcome {
     let parent = tempfile::tempdir()?;
     let Some(disk) = SmallDisk::mount(&parent.path().join("disk"), 24) else {
-        eprintln!("SKIPPED a_full_disk...: this user may not mount a small file system");
+        let test = "bad_input::a_full_disk_fails_the_load_and_keeps_what_was_there";
+        coffer_stdx::testing::skip(test, "this user may not mount a small file system");
         return Ok(());
     };
     let dirs = format!("data_dirs = [\"{}\"]", disk.0.display());

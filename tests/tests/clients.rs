@@ -38,11 +38,7 @@ async fn installed(what: &str, command: &mut Command) -> anyhow::Result<bool> {
     if command.output().await.is_ok_and(|output| output.status.success()) {
         return Ok(true);
     }
-    anyhow::ensure!(std::env::var_os("CI").is_none(), "{what} is not installed: run tests/run");
-    #[allow(clippy::print_stderr, reason = "a skip must be seen")]
-    {
-        eprintln!("SKIPPED: {what} is not installed; tests/run installs it");
-    }
+    coffer_stdx::testing::not_installed(what);
     Ok(false)
 }
 
@@ -53,7 +49,7 @@ fn must_be_ok(output: &Output) -> Outcome {
 }
 
 async fn python(module: &str, script: &str) -> Outcome {
-    let python = std::env::var("COFFER_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned());
+    let python = coffer_stdx::testing::python();
     if !installed(module, Command::new(&python).args(["-c", &format!("import {module}")])).await? {
         return Ok(());
     }
@@ -220,7 +216,7 @@ async fn jdbc_takes_several_addresses() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pymysql_takes_one_address_after_the_other() -> Outcome {
-    let python = std::env::var("COFFER_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned());
+    let python = coffer_stdx::testing::python();
     if !installed("pymysql", Command::new(&python).args(["-c", "import pymysql"])).await? {
         return Ok(());
     }

@@ -100,7 +100,7 @@ async fn call_once(
     let output = child.wait_with_output().await?;
     let (out, err) = (String::from_utf8_lossy(&output.stdout).into_owned(), String::from_utf8_lossy(&output.stderr));
     if err.contains("doesn't support") || err.contains("not supported") {
-        anyhow::ensure!(std::env::var_os("CI").is_none(), "curl knows no HTTP/2: {err}");
+        coffer_stdx::testing::not_installed("curl with HTTP/2");
         return Ok(None);
     }
     Ok(Some(out))

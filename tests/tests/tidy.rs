@@ -96,6 +96,8 @@ fn crates_use_only_what_the_architecture_allows() {
         };
         for dependency in package["dependencies"].as_array().unwrap() {
             let used = dependency["name"].as_str().unwrap().strip_prefix("coffer-");
+            // The tests of every crate report skips through stdx.
+            let used = used.filter(|used| *used != "stdx" || dependency["kind"] != "dev");
             if let Some(used) = used.filter(|used| !allowed.contains(used) && *used != name) {
                 faults.push(format!("{name} must not use {used}"));
             }

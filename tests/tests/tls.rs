@@ -15,7 +15,7 @@ use tokio::process::Command;
 async fn run(program: impl AsRef<Path>, arguments: &[&str]) -> anyhow::Result<Option<(bool, String)>> {
     let output = match Command::new(program.as_ref()).args(arguments).kill_on_drop(true).output().await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            anyhow::ensure!(std::env::var_os("CI").is_none(), "{} is not installed", program.as_ref().display());
+            coffer_stdx::testing::not_installed(&program.as_ref().to_string_lossy());
             return Ok(None);
         }
         output => output?,
