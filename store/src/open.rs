@@ -6,7 +6,7 @@ use crate::local::LocalStore;
 use crate::rate::Limits;
 use crate::remote::RemoteStore;
 use crate::retrying::Retrying;
-use crate::s3::S3Store;
+use crate::s3::{S3Store, SCHEMES};
 use crate::threads::Threads;
 use crate::{Budget, LocalAccess, Store};
 use coffer_proto::v1::StorageSpec;
@@ -60,7 +60,7 @@ fn direct(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Ar
     match location.split_once("://") {
         Some(("file", path)) => local(spec, path, access),
         None if location.starts_with('/') => local(spec, location, access),
-        Some(("s3" | "s3a" | "s3n" | "bos", _)) => {
+        Some((scheme, _)) if SCHEMES.contains(&scheme) => {
             let s3 = S3Store::open(spec, parts)?;
             Ok(Arc::new(Retrying::new(Arc::new(s3), S3Store::RETRY)))
         }
@@ -112,7 +112,7 @@ mod tests {
             (spec(&inside, &[("username", "u")]), ErrorKind::Invalid, "property 'username' is unknown"),
             (spec("file://host/dir", &[]), ErrorKind::Invalid, "absolute path"),
             (spec("/etc", &[]), ErrorKind::Denied, "local_roots"),
-            (spec("gs://bucket/x", &[]), ErrorKind::NotSupported, "gs is not supported yet"),
+            (spec("jfs://bucket/x", &[]), ErrorKind::NotSupported, "jfs is not supported yet"),
             (spec("hdfs://nn:x/", &[]), ErrorKind::Invalid, "malformed port 'x'"),
             (spec("s3://bucket", &[("s3.nonsense", "1")]), ErrorKind::Invalid, "'s3.nonsense' is unknown"),
             (spec("null://", &[]), ErrorKind::NotSupported, "allow_null"),

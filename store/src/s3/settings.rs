@@ -1,58 +1,21 @@
-//! `s3://bucket/prefix` and its properties, checked: the only place that reads the property names of S3.
+//! An S3 location and its properties, parsed and checked.
 //!
-//! Every property has one name of ours (`s3.*`) and those that scripts of operators use already, in any case. A property
-//! that is not known is refused by name, because a misspelt key would otherwise fail much later and elsewhere.
-//! `store/S3.md` lists them for operators.
+//! An unknown property is refused by name, because a misspelt key would otherwise fail much later and elsewhere.
+//! `store/S3.md` lists the properties for operators.
 
+use super::names::{self, Property};
+use super::schemes;
 use aws_sdk_s3::types::{ServerSideEncryption, StorageClass};
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::secret::Secret;
 use coffer_stdx::{Error, Result};
 
-/// Names of the properties, ours first.
-const ENDPOINT: [&str; 4] = ["s3.endpoint", "aws_endpoint", "bos_endpoint", "aws.s3.endpoint"];
-const REGION: [&str; 3] = ["s3.region", "aws_region", "aws.s3.region"];
-const ACCESS_KEY: [&str; 4] = ["s3.access_key", "aws_access_key", "bos_accesskey", "aws.s3.access_key"];
-const SECRET_KEY: [&str; 4] = ["s3.secret_key", "aws_secret_key", "bos_secret_accesskey", "aws.s3.secret_key"];
-const TOKEN: [&str; 3] = ["s3.session_token", "aws_token", "aws_session_token"];
-const PATH_STYLE: [&str; 3] = ["use_path_style", "s3.use_path_style", "aws.s3.enable_path_style_access"];
-/// Which scheme an endpoint without one has.
-const SSL: [&str; 1] = ["aws.s3.enable_ssl"];
-/// Whether the keys come from the surroundings, which they do whenever no property holds them.
-const SURROUNDINGS: [&str; 2] = ["aws.s3.use_instance_profile", "aws.s3.use_aws_sdk_default_behavior"];
-/// Whose service it is: without effect, all speak the same protocol.
-const PROVIDER: [&str; 2] = ["provider", "s3.provider"];
-const ENCRYPTION: [&str; 1] = ["s3.server_side_encryption"];
-const KMS_KEY: [&str; 1] = ["s3.kms_key_id"];
-const STORAGE_CLASS: [&str; 1] = ["s3.storage_class"];
-const CHECKSUMS: [&str; 1] = ["s3.checksums"];
-const KNOWN: [&[&str]; 13] = [
-    &ENDPOINT,
-    &REGION,
-    &ACCESS_KEY,
-    &SECRET_KEY,
-    &TOKEN,
-    &PATH_STYLE,
-    &SSL,
-    &SURROUNDINGS,
-    &PROVIDER,
-    &ENCRYPTION,
-    &KMS_KEY,
-    &STORAGE_CLASS,
-    &CHECKSUMS,
-];
 /// What servers other than Amazon's accept as any region.
 const ANY_REGION: &str = "us-east-1";
 /// Where a region comes from when no property names it, as in every tool of Amazon's.
 const REGION_VARIABLES: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 /// Longest bucket name; what S3 takes.
 const MAX_BUCKET_BYTES: usize = 63;
-
-/// Whether two names are of one property.
-pub fn same_property(one: &str, other: &str) -> bool {
-    let has = |names: &[&str], name: &str| names.iter().any(|known| known.eq_ignore_ascii_case(name));
-    KNOWN.iter().any(|names| has(names, one) && has(names, other))
-}
 
 /// How to reach a bucket, and where in it.
 #[derive(Debug, Clone)]
@@ -89,16 +52,15 @@ impl Settings {
     fn parse_in(spec: &StorageSpec, variable: impl Fn(&str) -> Option<String>) -> Result<Settings> {
         let (bucket, prefix) = bucket_and_prefix(&spec.location)?;
         refuse_unknown(spec)?;
-        let ssl = flag(spec, &SSL)?;
-        let endpoint = find(spec, &ENDPOINT)?.map(|endpoint| with_scheme(&endpoint, ssl)).transpose()?;
-        if endpoint.is_none() && spec.location.starts_with("bos:") {
-            return Err(missing(spec, "bos_endpoint, for instance s3.bj.bcebos.com"));
-        }
+        let scheme = spec.location.split_once("://").map_or("", |(scheme, _)| scheme);
+        let endpoint = endpoint(spec, scheme)?;
         let surroundings =
             || REGION_VARIABLES.into_iter().find_map(|name| variable(name).filter(|set| !set.is_empty()));
-        let region = match (find(spec, &REGION)?, &endpoint) {
+        let region = match (find(spec, names::REGION)?, &endpoint) {
             (Some(region), _) => region,
-            (None, Some(endpoint)) => region_in(endpoint).unwrap_or_else(|| ANY_REGION.to_owned()),
+            (None, Some(endpoint)) => {
+                schemes::region_in(scheme, host_of(endpoint)).unwrap_or_else(|| ANY_REGION.to_owned())
+            }
             (None, None) => surroundings().ok_or_else(|| missing(spec, "s3.region, or s3.endpoint"))?,
         };
         let mut settings = Settings {
@@ -107,17 +69,17 @@ impl Settings {
             endpoint,
             region,
             login: login(spec)?,
-            path_style: flag(spec, &PATH_STYLE)?.unwrap_or(false),
+            path_style: flag(spec, names::PATH_STYLE)?.unwrap_or(false),
             encryption: encryption(spec)?,
-            kms_key: find(spec, &KMS_KEY)?,
-            storage_class: find(spec, &STORAGE_CLASS)?.map(|class| StorageClass::from(class.as_str())),
+            kms_key: find(spec, names::KMS_KEY)?,
+            storage_class: find(spec, names::STORAGE_CLASS)?.map(|class| StorageClass::from(class.as_str())),
             checksums: false,
         };
-        settings.checksums = match find(spec, &CHECKSUMS)?.as_deref().map(str::to_ascii_lowercase).as_deref() {
+        settings.checksums = match find(spec, names::CHECKSUMS)?.as_deref().map(str::to_ascii_lowercase).as_deref() {
             None | Some("auto") => settings.is_amazon(),
             Some("always") => true,
             Some("never") => false,
-            Some(other) => return Err(wrong(CHECKSUMS[0], other, "auto, always or never")),
+            Some(other) => return Err(wrong(names::CHECKSUMS.name, other, "auto, always or never")),
         };
         Ok(settings)
     }
@@ -141,16 +103,28 @@ impl Settings {
     }
 }
 
+/// `None` means AWS, which the schemes of other providers never fall back to.
+fn endpoint(spec: &StorageSpec, scheme: &str) -> Result<Option<String>> {
+    let (ssl, region) = (flag(spec, names::SSL)?, find(spec, names::REGION)?);
+    match find(spec, names::ENDPOINT)?.or_else(|| schemes::default_host(scheme, region.as_deref())) {
+        Some(endpoint) => with_scheme(names::ENDPOINT, &endpoint, ssl).map(Some),
+        None if scheme.starts_with("s3") => Ok(None),
+        None if scheme == "bos" => Err(missing(spec, "bos_endpoint, for instance s3.bj.bcebos.com")),
+        None => Err(missing(spec, "s3.endpoint or s3.region")),
+    }
+}
+
 fn login(spec: &StorageSpec) -> Result<Option<Login>> {
-    let token = find(spec, &TOKEN)?.map(Secret::new);
-    for name in SURROUNDINGS {
-        if flag(spec, &[name])? == Some(true) && (find(spec, &ACCESS_KEY)?.is_some() || token.is_some()) {
+    let token = find(spec, names::TOKEN)?.map(Secret::new);
+    // StarRocks has two such flags, and scripts often set one to true and the other to false.
+    for (name, value) in spec.properties.iter().filter(|(name, _)| names::DEFAULT_CHAIN.is_named(name)) {
+        if boolean(name, value.trim())? == Some(true) && (find(spec, names::ACCESS_KEY)?.is_some() || token.is_some()) {
             return Err(Error::invalid(format!(
                 "{name} = 'true' and s3.access_key say different things: leave one out"
             )));
         }
     }
-    match (find(spec, &ACCESS_KEY)?, find(spec, &SECRET_KEY)?) {
+    match (find(spec, names::ACCESS_KEY)?, find(spec, names::SECRET_KEY)?) {
         (Some(access_key), Some(secret_key)) => {
             Ok(Some(Login { access_key, secret_key: Secret::new(secret_key), token }))
         }
@@ -161,26 +135,30 @@ fn login(spec: &StorageSpec) -> Result<Option<Login>> {
 }
 
 fn encryption(spec: &StorageSpec) -> Result<Option<ServerSideEncryption>> {
-    let chosen = find(spec, &ENCRYPTION)?;
+    let chosen = find(spec, names::ENCRYPTION)?;
     let encryption = match chosen.as_deref().map(str::to_ascii_lowercase).as_deref() {
         None => None,
         Some("aes256" | "sse-s3") => Some(ServerSideEncryption::Aes256),
         Some("aws:kms" | "sse-kms") => Some(ServerSideEncryption::AwsKms),
         Some("aws:kms:dsse") => Some(ServerSideEncryption::AwsKmsDsse),
-        Some(other) => return Err(wrong(ENCRYPTION[0], other, "AES256, aws:kms or aws:kms:dsse")),
+        Some(other) => return Err(wrong(names::ENCRYPTION.name, other, "AES256, aws:kms or aws:kms:dsse")),
     };
-    if find(spec, &KMS_KEY)?.is_some() && matches!(encryption, None | Some(ServerSideEncryption::Aes256)) {
+    if find(spec, names::KMS_KEY)?.is_some() && matches!(encryption, None | Some(ServerSideEncryption::Aes256)) {
         return Err(missing(spec, "s3.server_side_encryption = aws:kms, because s3.kms_key_id is given"));
     }
     Ok(encryption)
 }
 
-fn flag(spec: &StorageSpec, names: &[&str]) -> Result<Option<bool>> {
-    match find(spec, names)?.as_deref().map(str::to_ascii_lowercase).as_deref() {
-        None => Ok(None),
-        Some("true") => Ok(Some(true)),
-        Some("false") => Ok(Some(false)),
-        Some(other) => Err(wrong(names[0], other, "true or false")),
+fn flag(spec: &StorageSpec, property: Property) -> Result<Option<bool>> {
+    boolean(property.name, &find(spec, property)?.unwrap_or_default())
+}
+
+fn boolean(name: &str, value: &str) -> Result<Option<bool>> {
+    match value.to_ascii_lowercase().as_str() {
+        "" => Ok(None),
+        "true" => Ok(Some(true)),
+        "false" => Ok(Some(false)),
+        other => Err(wrong(name, other, "true or false")),
     }
 }
 
@@ -204,19 +182,25 @@ fn bucket_and_prefix(location: &str) -> Result<(String, String)> {
 }
 
 fn refuse_unknown(spec: &StorageSpec) -> Result<()> {
-    let is_known = |key: &&String| KNOWN.concat().contains(&key.to_ascii_lowercase().as_str());
-    let Some(key) = spec.properties.keys().filter(|key| !is_known(key)).min() else { return Ok(()) };
-    let ours: Vec<&str> = KNOWN.iter().map(|names| names[0]).collect();
+    let is_known = |key: &str| names::is_ignored(key) || names::KNOWN.iter().any(|property| property.is_named(key));
+    let Some(key) = spec.properties.keys().filter(|key| !is_known(key.as_str())).min() else { return Ok(()) };
+    if key.starts_with("fs.gs.auth.") || key.contains("service_account") {
+        return Err(Error::invalid(format!(
+            "property '{key}' cannot be used: Google Cloud Storage is reached over the S3 protocol; create an HMAC key \
+             for the service account and set gs.access_key and gs.secret_key"
+        )));
+    }
+    let ours: Vec<&str> = names::KNOWN.iter().map(|property| property.name).collect();
     let (location, ours) = (&spec.location, ours.join(", "));
     Err(Error::invalid(format!("property '{key}' is unknown for location '{location}'; known are {ours}")))
 }
 
 /// The value of a property under any of its names; the same one twice with different values is refused.
-fn find(spec: &StorageSpec, names: &[&str]) -> Result<Option<String>> {
+fn find(spec: &StorageSpec, property: Property) -> Result<Option<String>> {
     let mut found: Option<&str> = None;
     for (key, value) in &spec.properties {
         let value = value.trim();
-        if !names.contains(&key.to_ascii_lowercase().as_str()) || value.is_empty() {
+        if !property.is_named(key) || value.is_empty() {
             continue;
         }
         // Most of them go into headers.
@@ -224,7 +208,7 @@ fn find(spec: &StorageSpec, names: &[&str]) -> Result<Option<String>> {
             return Err(Error::invalid(format!("property {key} has a line break or another control character in it")));
         }
         if found.is_some_and(|other| other != value) {
-            return Err(Error::invalid(format!("property {} is given twice, with different values", names[0])));
+            return Err(Error::invalid(format!("property {} is given twice, with different values", property.name)));
         }
         found = Some(value);
     }
@@ -232,7 +216,7 @@ fn find(spec: &StorageSpec, names: &[&str]) -> Result<Option<String>> {
 }
 
 /// An endpoint in full. BOS speaks S3 on hosts of its own, `s3.<region>.bcebos.com`.
-fn with_scheme(endpoint: &str, ssl: Option<bool>) -> Result<String> {
+fn with_scheme(property: Property, endpoint: &str, ssl: Option<bool>) -> Result<String> {
     let given = endpoint.trim_end_matches('/');
     let unwritten = if ssl == Some(false) { "http" } else { "https" };
     let (scheme, host) = given.split_once("://").unwrap_or((unwritten, given));
@@ -243,10 +227,10 @@ fn with_scheme(endpoint: &str, ssl: Option<bool>) -> Result<String> {
         || !host.bytes().all(is_host)
         || matches!(port, Some(Err(_)))
     {
-        return Err(wrong(ENDPOINT[0], endpoint, "host, host:port, http://host:port or https://host:port"));
+        return Err(wrong(property.name, endpoint, "host, host:port, http://host:port or https://host:port"));
     }
     if scheme == "http" && ssl == Some(true) {
-        return Err(wrong(ENDPOINT[0], endpoint, "https://host:port, because aws.s3.enable_ssl = 'true'"));
+        return Err(wrong(property.name, endpoint, "https://host:port, because aws.s3.enable_ssl = 'true'"));
     }
     match host.strip_suffix(".bcebos.com") {
         Some(region) if !region.contains('.') => Ok(format!("{scheme}://s3.{host}")),
@@ -257,14 +241,6 @@ fn with_scheme(endpoint: &str, ssl: Option<bool>) -> Result<String> {
 fn host_of(endpoint: &str) -> &str {
     let host = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
     host.split(['/', ':']).next().unwrap_or(host)
-}
-
-/// The region in a host such as `s3.eu-west-1.amazonaws.com`.
-fn region_in(endpoint: &str) -> Option<String> {
-    let rest = host_of(endpoint).strip_prefix("s3.")?;
-    let region =
-        [".amazonaws.com", ".amazonaws.com.cn", ".bcebos.com"].iter().find_map(|end| rest.strip_suffix(end))?;
-    (!region.is_empty() && !region.contains('.')).then(|| region.to_owned())
 }
 
 fn missing(spec: &StorageSpec, names: &str) -> Error {
@@ -278,12 +254,6 @@ fn wrong(name: &str, value: &str, wanted: &str) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_of_one_property_are_known_as_such() {
-        assert!(same_property("AWS_ACCESS_KEY", "s3.access_key") && same_property("s3.endpoint", "bos_endpoint"));
-        assert!(!same_property("s3.access_key", "s3.secret_key") && !same_property("x", "x"));
-    }
     use coffer_stdx::ErrorKind;
 
     fn parse(location: &str, properties: &[(&str, &str)]) -> Result<Settings> {
@@ -438,7 +408,51 @@ mod tests {
     #[test]
     fn a_key_that_was_pasted_over_two_lines_is_refused_and_not_shown() {
         let properties = [("s3.access_key".to_owned(), "hunter2\nb".to_owned())].into();
-        let error = find(&StorageSpec { properties, ..StorageSpec::default() }, &["s3.access_key"]).unwrap_err();
+        let error = find(&StorageSpec { properties, ..StorageSpec::default() }, names::ACCESS_KEY).unwrap_err();
         assert_eq!(error.message(), "property s3.access_key has a line break or another control character in it");
+    }
+
+    #[test]
+    fn other_providers_take_their_doris_starrocks_and_hadoop_names() {
+        for (scheme, [endpoint, access, secret]) in [
+            ("oss", ["oss.endpoint", "oss.access_key", "oss.secret_key"]),
+            ("oss", ["aliyun.oss.endpoint", "aliyun.oss.access_key", "aliyun.oss.secret_key"]),
+            ("oss", ["fs.oss.endpoint", "fs.oss.accessKeyId", "fs.oss.accessKeySecret"]),
+            ("cos", ["cos.endpoint", "cos.access_key", "cos.secret_key"]),
+            ("cosn", ["fs.cosn.bucket.endpoint_suffix", "fs.cosn.userinfo.secretId", "fs.cosn.userinfo.secretKey"]),
+            ("obs", ["fs.obs.endpoint", "fs.obs.access.key", "fs.obs.secret.key"]),
+            ("gs", ["gs.endpoint", "gs.access_key", "gs.secret_key"]),
+        ] {
+            let properties = [
+                (endpoint, "h:9"),
+                (access, "a"),
+                (secret, "s"),
+                ("aws.s3.session_token", "t"),
+                ("fs.s3a.connection.ssl.enabled", "false"),
+                ("s3.connection.maximum", "50"),
+                ("AWS_MAX_CONNECTIONS", "60"),
+            ];
+            let settings = parse(&format!("{scheme}://b/p"), &properties).unwrap();
+            assert_eq!(settings.endpoint.as_deref(), Some("http://h:9"), "{endpoint}");
+            let login = settings.login.unwrap();
+            assert_eq!((login.access_key.as_str(), login.secret_key.reveal()), ("a", "s"));
+            assert_eq!(login.token, Some(Secret::new("t")));
+        }
+        let error = parse("gs://b", &[("gcp.gcs.service_account_email", "e")]).unwrap_err();
+        assert!(error.message().contains("HMAC"), "{error}");
+    }
+
+    #[test]
+    fn other_providers_never_default_to_aws() {
+        for (location, region, endpoint) in [
+            ("oss://b", "cn-beijing", "https://oss-cn-beijing.aliyuncs.com"),
+            ("cosn://b", "ap-beijing", "https://cos.ap-beijing.myqcloud.com"),
+            ("obs://b", "cn-north-4", "https://obs.cn-north-4.myhuaweicloud.com"),
+        ] {
+            assert_eq!(parse(location, &[("s3.region", region)]).unwrap().endpoint.as_deref(), Some(endpoint));
+            assert_eq!(parse(location, &[("s3.endpoint", endpoint)]).unwrap().region, region);
+            assert!(parse(location, &[]).unwrap_err().message().contains("s3.endpoint or s3.region"));
+        }
+        assert_eq!(parse("gs://b", &[]).unwrap().endpoint.as_deref(), Some("https://storage.googleapis.com"));
     }
 }

@@ -168,7 +168,7 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
     let scheme = location.split_once("://").map_or("file", |(scheme, _)| scheme);
     let (kind, schemes): (&str, &[&str]) = match access {
         Access::Broker(_) => return Ok(()),
-        Access::S3 => ("S3", &["s3", "s3a", "s3n", "bos"]),
+        Access::S3 => ("S3", s3::SCHEMES),
         Access::Hdfs => ("HDFS", &["hdfs", "viewfs"]),
         Access::Local => ("LOCAL", &["file"]),
     };
@@ -245,9 +245,13 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     Ok(Answer::Done(Done { warnings, ..Done::default() }))
 }
 
-/// A warning for each property that HDFS takes without a word, although it was probably meant to do something.
+/// A warning for each accepted property that has no effect, although it was probably meant to have one.
 fn misspelt(location: &str, properties: &Properties) -> Vec<String> {
-    let given = properties.iter().filter(|(_, value)| location.starts_with("hdfs:") && !value.is_empty());
+    let given = properties.iter().filter(|(_, value)| !value.is_empty());
+    if !location.starts_with("hdfs:") {
+        let ignored = given.filter(|(name, _)| s3::is_ignored(name));
+        return ignored.map(|(name, _)| format!("property {name} has no effect in Coffer")).collect();
+    }
     let meant = given.filter_map(|(name, _)| Some((name, coffer_store::hdfs::meant(name)?)));
     meant.map(|(name, meant)| format!("property {name} has no effect: did you mean {meant}?")).collect()
 }
@@ -414,6 +418,8 @@ mod tests {
         let warnings = misspelt("hdfs://n/p", &properties);
         assert_eq!(warnings, ["property dfs.replicaton has no effect: did you mean dfs.replication?"]);
         assert!(misspelt("s3://b/p", &properties).is_empty());
+        let tuning = Properties::from([("AWS_MAX_CONNECTIONS".to_owned(), "9".to_owned())]);
+        assert_eq!(misspelt("s3://b/p", &tuning), ["property AWS_MAX_CONNECTIONS has no effect in Coffer"]);
     }
 
     #[test]

@@ -27,8 +27,6 @@ const OF_CLASSIC_BROKERS: [(&str, &str); 9] = [
     ("fs.bos.access.key", "bos_accesskey"),
     ("fs.bos.secret.access.key", "bos_secret_accesskey"),
 ];
-/// Locations that have those; HDFS knows names with `fs.` of its own.
-const S3_SCHEMES: [&str; 4] = ["s3", "s3a", "s3n", "bos"];
 
 /// The limits, and the properties that are left.
 pub fn limits(mut properties: Properties) -> Result<(RateChange, Properties)> {
@@ -40,7 +38,7 @@ pub fn limits(mut properties: Properties) -> Result<(RateChange, Properties)> {
 /// The properties of a storage under the names that processes of every build know.
 pub(super) fn translated(location: &str, properties: Properties) -> Result<Properties> {
     let scheme = location.split_once("://").map_or("", |(scheme, _)| scheme);
-    if !S3_SCHEMES.contains(&scheme) {
+    if !coffer_store::s3::SCHEMES.contains(&scheme) {
         return Ok(properties);
     }
     let mut found = Properties::new();
