@@ -4,8 +4,8 @@
 //! is durable then. A put that fails or is given up aborts its upload; only a crash leaves parts behind, which no
 //! listing shows and which `sweep` removes a week later.
 //!
-//! `create_new` looks first and sends `If-None-Match: *`. Services that do not know the condition ignore it, and then
-//! two puts at the same moment may both succeed; Amazon's, Ceph's and MinIO's know it.
+//! `create_new` sends a HEAD and then a put with `If-None-Match: *`. On a service that ignores or rejects the condition
+//! (`dialect`), two simultaneous puts may both succeed.
 //!
 //! Retries are ours (the SDK's are off): single requests here and in the wrapper that `open` adds, parts in `upload`.
 //! A service that does not answer is given up after less than twenty seconds; one that is slow with bytes is not, as long as
@@ -16,6 +16,7 @@
 mod client;
 mod copy;
 mod cut;
+mod dialect;
 mod failure;
 mod moving;
 mod names;
@@ -37,6 +38,7 @@ use aws_sdk_s3::types::{Delete, ObjectIdentifier};
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, ErrorKind, Result};
+use dialect::Dialect;
 use failure::{Failure, Request};
 use futures::{StreamExt, TryStreamExt, stream};
 pub use names::{is_ignored, same_property};
@@ -103,6 +105,7 @@ pub struct S3Store {
 struct Inner {
     client: OnceCell<Client>,
     settings: Settings,
+    dialect: Dialect,
     parts: Budget,
     scale: Scale,
     swept: AtomicBool,
@@ -123,7 +126,8 @@ impl S3Store {
     pub fn open_with(spec: &StorageSpec, parts: &Budget, scale: Scale) -> Result<S3Store> {
         let settings = Settings::parse(spec)?;
         let swept = AtomicBool::new(false);
-        let inner = Inner { client: OnceCell::new(), settings, parts: parts.clone(), scale, swept };
+        let dialect = Dialect::new(&settings);
+        let inner = Inner { client: OnceCell::new(), settings, dialect, parts: parts.clone(), scale, swept };
         Ok(S3Store { inner: Arc::new(inner) })
     }
 

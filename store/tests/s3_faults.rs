@@ -1,5 +1,8 @@
 //! S3 when it does not go well: a server that answers each request from a script.
 
+#[path = "s3_faults/dialects.rs"]
+mod dialects;
+
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::s3::{S3Store, Scale};

@@ -87,6 +87,8 @@ pub(super) const KMS_KEY: Property =
     property("s3.kms_key_id", &["kms_key_id", "server-side-encryption.key", "encryption.key"]);
 pub(super) const STORAGE_CLASS: Property = property("s3.storage_class", &["storage_class"]);
 pub(super) const CHECKSUMS: Property = property("s3.checksums", &["checksums"]);
+pub(super) const CONTENT_MD5: Property = property("s3.content_md5", &["content_md5"]);
+pub(super) const CONDITIONAL_WRITES: Property = property("s3.conditional_writes", &["conditional_writes"]);
 
 pub(super) const KNOWN: &[Property] = &[
     ENDPOINT,
@@ -102,6 +104,8 @@ pub(super) const KNOWN: &[Property] = &[
     KMS_KEY,
     STORAGE_CLASS,
     CHECKSUMS,
+    CONTENT_MD5,
+    CONDITIONAL_WRITES,
 ];
 
 /// Suffixes that configure the S3 clients of other systems. None affects where or how an object is stored.

@@ -12,12 +12,14 @@
 //! not ended sends the abort behind it.
 
 use super::cut::{Cut, Room};
+use super::dialect::{Headers, Write};
 use super::failure::{Failure, Request};
 use super::moving::Moving;
 use super::parts::{LARGEST_OBJECT, MIB, MOST_PARTS, Sizes};
 use super::{ANSWER_WITHIN, GIVE_UP_AFTER, Inner, S3Store, WORK_WITHIN, answered};
 use crate::budget::Permit;
 use crate::{ByteStream, ObjectInfo, PutOptions};
+use aws_sdk_s3::operation::upload_part::UploadPartOutput;
 use aws_sdk_s3::primitives::ByteStream as Payload;
 use aws_sdk_s3::types::{ChecksumAlgorithm, CompletedMultipartUpload, CompletedPart};
 use bytes::Bytes;
@@ -109,34 +111,36 @@ impl Upload {
         self.inner.request(operation, &self.key)
     }
 
-    fn condition(&self) -> Option<String> {
-        self.options.create_new.then(|| "*".to_owned())
-    }
-
     fn marked(&self) -> HashMap<String, String> {
         [(MARK.to_owned(), self.mark.clone())].into()
     }
 
+    async fn put_object(&self, body: &Bytes, headers: Headers) -> Result<(), Failure> {
+        let (request, settings) = (self.request("put"), &self.inner.settings);
+        let put = self.inner.client().await.put_object().bucket(&settings.bucket).key(&self.key);
+        let put = put.set_server_side_encryption(settings.encryption.clone());
+        let put = put.set_ssekms_key_id(settings.kms_key.clone()).set_storage_class(settings.storage_class.clone());
+        let put = put.set_metadata(self.options.create_new.then(|| self.marked()));
+        let put = put.set_if_none_match(headers.if_none_match()).set_content_md5(headers.content_md5(body));
+        let put = put.body(Payload::from(body.clone())).customize();
+        // An encrypted wire guards the bytes; over a plain one the signature does.
+        let put = if settings.is_encrypted() { put.disable_payload_signing() } else { put };
+        let moving = Moving::new(body);
+        let sent = put.interceptor(moving.clone()).send();
+        moving.answered(&request, self.inner.scale.stall, sent).await.map(drop)
+    }
+
     async fn single(&self, body: Bytes) -> Result<()> {
-        let (request, tried) = (self.request("put"), AtomicBool::new(false));
+        let tried = AtomicBool::new(false);
         let attempt = || async {
-            let settings = &self.inner.settings;
-            let put = self.inner.client().await.put_object().bucket(&settings.bucket).key(&self.key);
-            let put = put.set_server_side_encryption(settings.encryption.clone());
-            let put = put.set_ssekms_key_id(settings.kms_key.clone()).set_storage_class(settings.storage_class.clone());
-            let put = put.set_metadata(self.options.create_new.then(|| self.marked()));
-            let put = put.set_if_none_match(self.condition()).body(Payload::from(body.clone())).customize();
-            // An encrypted wire guards the bytes; over a plain one the signature does.
-            let put = if settings.is_encrypted() { put.disable_payload_signing() } else { put };
-            let moving = Moving::new(&body);
-            let answer =
-                moving.answered(&request, self.inner.scale.stall, put.interceptor(moving.clone()).send()).await;
+            let write = Write::Object { create_new: self.options.create_new };
+            let answer = self.inner.dialect.send(write, |headers| self.put_object(&body, headers)).await;
             let again = tried.swap(true, Ordering::Relaxed);
             match answer {
                 Err(failure) if again && failure.error.kind() == ErrorKind::AlreadyExists => {
                     self.is_there(failure).await
                 }
-                other => other.map(drop).map_err(sent_again),
+                other => other.map_err(sent_again),
             }
         };
         let (policy, limit) = patience(body.len());
@@ -260,17 +264,12 @@ impl Upload {
         body: Bytes,
         permit: Option<Permit>,
     ) -> impl Future<Output = Result<CompletedPart>> + Send + 'static {
-        let request = self.request(&format!("put part {number} of"));
         let (inner, key, id) = (Arc::clone(&self.inner), self.key.clone(), id.to_owned());
         async move {
             let _held = permit;
             let attempt = || async {
-                let part = inner.client().await.upload_part().bucket(&inner.settings.bucket).key(&key).upload_id(&id);
-                let part = part.part_number(number).body(Payload::from(body.clone())).customize();
-                let part = if inner.settings.is_encrypted() { part.disable_payload_signing() } else { part };
-                let moving = Moving::new(&body);
-                let sent = part.interceptor(moving.clone()).send();
-                moving.answered(&request, inner.scale.stall, sent).await.map_err(sent_again)
+                let sent = inner.dialect.send(Write::Part, |headers| inner.put_part(&key, &id, number, &body, headers));
+                sent.await.map_err(sent_again)
             };
             let answer = S3Store::PATIENT.run(attempt).await.map_err(parts_gone)?;
             let completed = CompletedPart::builder().part_number(number).set_e_tag(answer.e_tag);
@@ -287,8 +286,10 @@ impl Upload {
             let client = self.inner.client().await;
             let complete = client.complete_multipart_upload().bucket(&self.inner.settings.bucket);
             let complete = complete.key(&self.key).upload_id(id).multipart_upload(parts.clone());
-            let sent = complete.set_if_none_match(self.condition()).send();
-            let answer = answered(&request, WORK_WITHIN, sent).await;
+            let send = |headers: Headers| {
+                answered(&request, WORK_WITHIN, complete.clone().set_if_none_match(headers.if_none_match()).send())
+            };
+            let answer = self.inner.dialect.send(Write::Completion { create_new: self.options.create_new }, send).await;
             let again = tried.swap(true, Ordering::Relaxed);
             match answer {
                 // A completion whose answer got lost, tried again, finds the upload gone and the object there.
@@ -390,6 +391,24 @@ async fn abort(inner: Arc<Inner>, key: String, id: String) {
 }
 
 impl Inner {
+    async fn put_part(
+        &self,
+        key: &str,
+        id: &str,
+        number: i32,
+        body: &Bytes,
+        headers: Headers,
+    ) -> Result<UploadPartOutput, Failure> {
+        let request = self.request(&format!("put part {number} of"), key);
+        let part = self.client().await.upload_part().bucket(&self.settings.bucket).key(key).upload_id(id);
+        let part = part.part_number(number).set_content_md5(headers.content_md5(body));
+        let part = part.body(Payload::from(body.clone())).customize();
+        let part = if self.settings.is_encrypted() { part.disable_payload_signing() } else { part };
+        let moving = Moving::new(body);
+        let sent = part.interceptor(moving.clone()).send();
+        moving.answered(&request, self.scale.stall, sent).await
+    }
+
     /// Abort an upload; fine when it is gone.
     pub(super) async fn abort(&self, key: &str, id: &str) -> Result<()> {
         let request = self.request("abort the put of", key);

@@ -1,0 +1,91 @@
+//! Adapts write requests to the headers that a service rejects or requires.
+//!
+//! Some services reject `If-None-Match`, and some require `Content-MD5` under Object Lock. A request that fails for
+//! either reason is sent again with other headers. The change is remembered only if that request succeeds, so an
+//! unrelated `NotImplemented` cannot turn conditional writes off.
+
+use super::failure::Failure;
+use super::settings::Settings;
+use base64::Engine as _;
+use coffer_stdx::ErrorKind;
+use md5::{Digest as _, Md5};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// A request that writes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Write {
+    Object { create_new: bool },
+    Part,
+    Completion { create_new: bool },
+}
+
+/// The optional headers of one request.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Headers {
+    conditional: bool,
+    md5: bool,
+}
+
+impl Headers {
+    pub(super) fn if_none_match(self) -> Option<String> {
+        self.conditional.then(|| "*".to_owned())
+    }
+
+    pub(super) fn content_md5(self, body: &[u8]) -> Option<String> {
+        self.md5.then(|| base64::engine::general_purpose::STANDARD.encode(Md5::digest(body)))
+    }
+
+    /// The headers to try next, if these may have caused the failure. Each header changes at most once.
+    fn after(self, failure: &Failure) -> Option<Headers> {
+        let (kind, message) = (failure.error.kind(), failure.error.message().to_ascii_lowercase().replace('-', ""));
+        let blames = |header: &str| kind == ErrorKind::Invalid && message.contains(header);
+        if self.conditional && (kind == ErrorKind::NotSupported || blames("ifnonematch")) {
+            return Some(Headers { conditional: false, ..self });
+        }
+        (!self.md5 && blames("contentmd5")).then_some(Headers { md5: true, ..self })
+    }
+}
+
+/// What is known about the service behind one store.
+#[derive(Debug)]
+pub(super) struct Dialect {
+    conditional_puts: AtomicBool,
+    /// Separate, because a service may support the condition on single puts only.
+    conditional_completions: AtomicBool,
+    md5: AtomicBool,
+}
+
+impl Dialect {
+    pub(super) fn new(settings: &Settings) -> Dialect {
+        Dialect {
+            conditional_puts: AtomicBool::new(settings.conditional_writes),
+            conditional_completions: AtomicBool::new(settings.conditional_writes),
+            md5: AtomicBool::new(settings.content_md5),
+        }
+    }
+
+    /// Send a request, at most three times, until the service accepts its headers.
+    pub(super) async fn send<T, F>(&self, write: Write, request: impl Fn(Headers) -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let condition = match write {
+            Write::Object { create_new } => create_new.then_some(&self.conditional_puts),
+            Write::Completion { create_new } => create_new.then_some(&self.conditional_completions),
+            Write::Part => None,
+        };
+        let conditional = condition.is_some_and(|supported| supported.load(Ordering::Relaxed));
+        let mut headers = Headers { conditional, md5: self.md5.load(Ordering::Relaxed) };
+        let answer = loop {
+            match request(headers).await {
+                Ok(answer) => break answer,
+                Err(failure) => headers = headers.after(&failure).ok_or(failure)?,
+            }
+        };
+        self.md5.fetch_or(headers.md5, Ordering::Relaxed);
+        if !headers.conditional && condition.is_some_and(|supported| supported.swap(false, Ordering::Relaxed)) {
+            tracing::info!("the S3 service rejects If-None-Match; existing objects are detected by HEAD only");
+        }
+        Ok(answer)
+    }
+}
