@@ -442,3 +442,18 @@ async fn checksums_are_sent_where_they_are_wanted() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn archived_objects_missing_permissions_and_bad_regions_are_named() -> Result<()> {
+    for (code, region, kind, says) in [
+        ("InvalidObjectState", "r", ErrorKind::Invalid, "the object is archived"),
+        ("AccessDenied", "r", ErrorKind::Denied, "s3:ListBucket"),
+        ("AccessDenied", "not_a_region", ErrorKind::Invalid, "set s3.region"),
+    ] {
+        let (store, _) = scripted_with(vec![refusal("403 Forbidden", code)], &[("s3.region", region)]).await?;
+        let error = read_all(&*store, "a", 10).await.unwrap_err();
+        assert_eq!(error.kind(), kind, "{error}");
+        assert!(error.message().contains(says), "{error}");
+    }
+    Ok(())
+}

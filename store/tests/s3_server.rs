@@ -200,7 +200,7 @@ async fn certificates_are_checked_and_an_authority_can_be_named() -> Result<()> 
     succeeded(&run_child("tls", &[("SSL_CERT_FILE", variable("_CA").as_str())]).await?);
     let refused = run_child("tls", &[("SSL_CERT_FILE", "/etc/ssl/certs/ca-certificates.crt")]).await?;
     let said = String::from_utf8_lossy(&refused.stdout);
-    assert!(said.contains("kind: Unavailable") && said.contains("SSL_CERT_FILE"), "{said}");
+    assert!(said.contains("kind: Unavailable") && said.contains("SSL_CERT_FILE") && said.contains("restart"), "{said}");
     Ok(())
 }
 

@@ -92,6 +92,14 @@ impl Request {
     {
         let cause = root_cause(error);
         let chain = chain(error);
+        if chain.contains("Invalid region") {
+            let message = format!(
+                "{}: {cause}; set s3.region to the bucket's region (letters, digits and '-'), or omit it if the service \
+                 has no regions",
+                self.doing
+            );
+            return Failure { error: Error::invalid(message), code: String::new(), untold: false };
+        }
         let (kind, what) = match error {
             // The SDK looks for credentials before it sends anything.
             _ if !self.has_keys && is_about_credentials(&chain) => without_credentials(&chain),
@@ -107,7 +115,7 @@ impl Request {
              (MinIO, Ceph) wants use_path_style = true"
         } else if lower.contains("certificate") {
             "; add its authority to the certificates of this host (package ca-certificates), or name the file in the variable \
-             SSL_CERT_FILE of this process"
+             SSL_CERT_FILE of this process; then restart the process, which loads certificates only once"
         } else if lower.contains("invalidcontenttype") || lower.contains("corrupt message") {
             "; it does not speak https: write s3.endpoint as http://host:port"
         } else if self.endpoint.starts_with("https://") {
@@ -141,6 +149,10 @@ impl Request {
                 "; create the bucket '{bucket}' first, or correct the location; if it is there, the service takes a part of \
                  the host's name for the bucket: give s3.endpoint as the name it knows itself by, or as its address"
             ),
+            (_, "InvalidObjectState") => format!(
+                "; the object is archived: restore it with the provider's tools (aws s3api restore-object) and try again; \
+                 neither s3.storage_class nor a lifecycle rule of the bucket '{bucket}' should archive a repository"
+            ),
             (ErrorKind::Denied, _) | (_, "RequestTimeTooSkewed") if told.clocks_differ() => {
                 let (seconds, side) = (told.ahead.abs(), if told.ahead > 0 { "ahead of" } else { "behind" });
                 format!("; the clock of this host is {seconds} s {side} that of the service: set it")
@@ -165,7 +177,11 @@ impl Request {
             (_, "InvalidAccessKeyId") => "; check s3.access_key".to_owned(),
             (_, "SignatureDoesNotMatch") => "; check s3.secret_key".to_owned(),
             (_, "InvalidToken") => "; check s3.session_token".to_owned(),
-            (ErrorKind::Denied, _) => format!("; check the keys and what they may do in the bucket '{bucket}'"),
+            (ErrorKind::Denied, _) => format!(
+                "; check the keys and their permissions on the bucket '{bucket}': reading needs s3:GetObject and \
+                 s3:ListBucket (without it a missing object answers 403), writing also s3:PutObject, s3:DeleteObject and \
+                 s3:AbortMultipartUpload"
+            ),
             (ErrorKind::NoSpace, _) => format!("; free space in the bucket '{bucket}', or raise its quota"),
             _ => String::new(),
         }
@@ -234,6 +250,8 @@ fn kind(code: &str, status: u16) -> ErrorKind {
         | "AllAccessDisabled"
         | "AccountProblem"
         | "RequestTimeTooSkewed" => ErrorKind::Denied,
+        // An archived object. Its status is 403, but other credentials would not help.
+        "InvalidObjectState" => ErrorKind::Invalid,
         "PreconditionFailed" => ErrorKind::AlreadyExists,
         "SlowDown"
         | "Throttling"
