@@ -11,7 +11,8 @@
 //! A service that does not answer is given up after less than twenty seconds; one that is slow with bytes is not, as long as
 //! they move (`moving`).
 //!
-//! Modules, bottom to top: `settings`, `failure`, `parts`, `cut` | `client`, `moving` | `copy`, `sweep`, `upload`.
+//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts`, `cut` | `client`, `dialect`,
+//! `moving` | `copy`, `sweep`, `upload`.
 
 mod client;
 mod copy;
@@ -24,6 +25,7 @@ mod parts;
 mod schemes;
 mod settings;
 mod sweep;
+mod transport;
 mod upload;
 
 use crate::{Budget, ByteStream, Child, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store, path};
@@ -158,9 +160,9 @@ impl Inner {
     fn request(&self, operation: &str, key: &str) -> Request {
         let bucket = self.settings.bucket.clone();
         let doing = format!("{operation} s3://{bucket}/{key}");
-        let has_keys = self.settings.login.is_some();
+        let (has_keys, has_role) = (self.settings.login.is_some(), self.settings.role.is_some());
         let bucket_in_host = self.settings.endpoint.is_some() && !self.settings.path_style;
-        Request { doing, endpoint: self.settings.endpoint_name(), bucket, has_keys, bucket_in_host }
+        Request { doing, endpoint: self.settings.endpoint_name(), bucket, has_keys, has_role, bucket_in_host }
     }
 
     async fn look(&self, key: &str) -> Result<HeadObjectOutput, Failure> {

@@ -2,6 +2,8 @@
 
 #[path = "s3_faults/dialects.rs"]
 mod dialects;
+#[path = "s3_faults/environment.rs"]
+mod environment;
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, ErrorKind, Result};

@@ -1,9 +1,10 @@
 //! The SDK's client for one location: credentials, checksums, timeouts.
 
-use super::CONNECT_WITHIN;
 use super::settings::Settings;
+use super::{CONNECT_WITHIN, transport};
 use aws_config::default_provider::credentials::DefaultCredentialsChain;
 use aws_config::provider_config::ProviderConfig;
+use aws_config::sts::AssumeRoleProvider;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::endpoint::{DefaultResolver, Endpoint, EndpointFuture, Params, ResolveEndpoint};
 use aws_sdk_s3::config::retry::RetryConfig;
@@ -12,11 +13,7 @@ use aws_sdk_s3::config::{
     BehaviorVersion, Credentials, IdentityCache, Region, RequestChecksumCalculation, ResponseChecksumValidation,
     SharedCredentialsProvider, SharedHttpClient, StalledStreamProtectionConfig,
 };
-use aws_smithy_http_client::Builder as HttpClient;
-use aws_smithy_http_client::tls::Provider;
-use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
-use aws_smithy_runtime_api::client::dns::{DnsFuture, ResolveDns, ResolveDnsError};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use futures::FutureExt as _;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -26,7 +23,7 @@ const CREDENTIALS_WITHIN: Duration = Duration::from_secs(6);
 /// A client for the location; nothing is connected yet. Bodies of answers may stand still for `stall`. Certificates are checked against those of this host, or the
 /// file in `SSL_CERT_FILE`.
 pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
-    let http = HttpClient::new().tls_provider(Provider::Rustls(CryptoMode::Ring)).build_with_resolver(Names);
+    let http = transport::for_service(CONNECT_WITHIN);
     let (send, expect) = match settings.checksums {
         true => (RequestChecksumCalculation::WhenSupported, ResponseChecksumValidation::WhenSupported),
         // Many services refuse, or silently keep, the framing that checksums of streams come in.
@@ -79,34 +76,39 @@ impl ResolveEndpoint for OneBucket {
     }
 }
 
-/// Names of hosts as everybody resolves them, and every `bucket.localhost` as this host, whatever its name service says
-/// (RFC 6761): a server on this host can then be asked with the bucket in the host.
-#[derive(Debug, Clone, Copy)]
-struct Names;
-
-impl ResolveDns for Names {
-    fn resolve_dns<'a>(&'a self, name: &'a str) -> DnsFuture<'a> {
-        if name.to_ascii_lowercase().ends_with(".localhost") {
-            return DnsFuture::ready(Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]));
-        }
-        DnsFuture::new(async move {
-            let found = tokio::net::lookup_host((name, 0)).await.map_err(ResolveDnsError::new)?;
-            Ok(found.map(|address| address.ip()).collect())
-        })
+/// The credentials that sign requests: the role's if one is set. The client's identity cache renews them.
+async fn credentials(settings: &Settings, http: &SharedHttpClient) -> SharedCredentialsProvider {
+    let base = base_credentials(settings).await;
+    let Some(role) = &settings.role else { return base };
+    let mut sts = aws_config::defaults(BehaviorVersion::latest())
+        .credentials_provider(base)
+        .http_client(http.clone())
+        .region(Region::new(role.sts_region.clone()))
+        .retry_config(RetryConfig::disabled());
+    if let Some(endpoint) = &role.sts_endpoint {
+        sts = sts.endpoint_url(endpoint);
     }
+    // Boxed, because these large futures would otherwise be part of the future of every request.
+    let sts = sts.load().boxed().await;
+    let mut provider = AssumeRoleProvider::builder(&role.arn).session_name(&role.session_name).configure(&sts);
+    if let Some(id) = &role.external_id {
+        provider = provider.external_id(id);
+    }
+    SharedCredentialsProvider::new(provider.build().boxed().await)
 }
 
 /// The keys of the properties, else what the surroundings have: environment, profile files, web identity, the role of a
 /// container or of the machine. Those are found when they are first needed, and again before they expire.
-async fn credentials(settings: &Settings, http: &SharedHttpClient) -> SharedCredentialsProvider {
+async fn base_credentials(settings: &Settings) -> SharedCredentialsProvider {
     if let Some(login) = &settings.login {
         let token = login.token.as_ref().map(|token| token.reveal().to_owned());
         let keys = (login.access_key.clone(), login.secret_key.reveal());
         return SharedCredentialsProvider::new(Credentials::new(keys.0, keys.1, token, None, "properties"));
     }
     let region = Region::new(settings.region.clone());
-    let surroundings =
-        ProviderConfig::without_region().with_region(Some(region.clone())).with_http_client(http.clone());
+    let surroundings = ProviderConfig::without_region()
+        .with_region(Some(region.clone()))
+        .with_http_client(transport::for_credentials());
     let chain = DefaultCredentialsChain::builder().configure(surroundings).region(region).build().await;
     SharedCredentialsProvider::new(chain)
 }

@@ -3,6 +3,7 @@
 //! The error text names the operation, the object, the endpoint and the cause at the bottom of the SDK's chain, because
 //! "dispatch failure" helps nobody.
 
+use super::transport::proxy_variable;
 use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
@@ -12,6 +13,9 @@ use std::time::{Duration, SystemTime};
 
 /// A clock that is off by more is why a service refuses requests.
 const CLOCKS_DIFFER_SECONDS: i64 = 240;
+/// Credential failures that a retry cannot fix: the SDK's text for a bad profile, and error codes of STS.
+const PERMANENT_CREDENTIAL_ERRORS: [&str; 5] =
+    ["not properly configured", "AccessDenied", "InvalidClientTokenId", "SignatureDoesNotMatch", "ValidationError"];
 
 /// A request that failed: what it wanted, at which endpoint.
 #[derive(Debug, Clone)]
@@ -22,6 +26,8 @@ pub(super) struct Request {
     pub(super) bucket: String,
     /// Whether the keys came as properties, not from the surroundings.
     pub(super) has_keys: bool,
+    /// Whether the keys are exchanged for those of `s3.role_arn`.
+    pub(super) has_role: bool,
     /// Whether the bucket is a part of the host's name at an endpoint that somebody set.
     pub(super) bucket_in_host: bool,
 }
@@ -102,6 +108,11 @@ impl Request {
         }
         let (kind, what) = match error {
             // The SDK looks for credentials before it sends anything.
+            _ if self.has_role && is_about_credentials(&chain) => (
+                without_credentials(&chain).0,
+                "no credentials: s3.role_arn cannot be assumed (check its trust policy, s3.external_id, s3.sts_endpoint and \
+                 the source credentials)",
+            ),
             _ if !self.has_keys && is_about_credentials(&chain) => without_credentials(&chain),
             SdkError::ConstructionFailure(_) => (ErrorKind::Invalid, "the request cannot be made"),
             SdkError::TimeoutError(_) => (ErrorKind::Unavailable, "no answer in time"),
@@ -123,7 +134,10 @@ impl Request {
         } else {
             "; check s3.endpoint, and that this host may reach it"
         };
-        let message = format!("{}: endpoint {}: {what}: {cause}{advice}", self.doing, self.endpoint);
+        let proxy = proxy_variable(&self.endpoint)
+            .map(|name| format!("; {name} is set, so requests use that proxy unless NO_PROXY lists the host"))
+            .unwrap_or_default();
+        let message = format!("{}: endpoint {}: {what}: {cause}{advice}{proxy}", self.doing, self.endpoint);
         Failure { error: Error::new(kind, message), code: String::new(), untold: false }
     }
 
@@ -220,6 +234,12 @@ fn is_about_credentials(chain: &str) -> bool {
 /// Nobody has credentials, or somebody who may have them gave none now: a metadata service that is overloaded, a refresh
 /// that failed. The SDK counts a metadata service that does not answer among those that have none.
 fn without_credentials(chain: &str) -> (ErrorKind, &'static str) {
+    if PERMANENT_CREDENTIAL_ERRORS.iter().any(|text| chain.contains(*text)) {
+        return (
+            ErrorKind::Denied,
+            "no credentials: the AWS profile or role of this host is misconfigured or was refused",
+        );
+    }
     let nobody = chain.contains("no credentials found in chain") && !chain.contains("could not communicate with IMDS");
     match nobody {
         true => (

@@ -89,6 +89,14 @@ pub(super) const STORAGE_CLASS: Property = property("s3.storage_class", &["stora
 pub(super) const CHECKSUMS: Property = property("s3.checksums", &["checksums"]);
 pub(super) const CONTENT_MD5: Property = property("s3.content_md5", &["content_md5"]);
 pub(super) const CONDITIONAL_WRITES: Property = property("s3.conditional_writes", &["conditional_writes"]);
+pub(super) const ROLE_ARN: Property = property("s3.role_arn", &["role_arn", "iam_role_arn", "assumed.role.arn"]);
+pub(super) const EXTERNAL_ID: Property = property("s3.external_id", &["external_id", "assumed.role.external.id"]);
+pub(super) const SESSION_NAME: Property =
+    property("s3.role_session_name", &["role_session_name", "assumed.role.session.name"]);
+pub(super) const STS_ENDPOINT: Property =
+    property("s3.sts_endpoint", &["sts_endpoint", "sts.endpoint", "assumed.role.sts.endpoint"]);
+pub(super) const STS_REGION: Property =
+    property("s3.sts_region", &["sts_region", "sts.region", "assumed.role.sts.endpoint.region"]);
 
 pub(super) const KNOWN: &[Property] = &[
     ENDPOINT,
@@ -106,6 +114,11 @@ pub(super) const KNOWN: &[Property] = &[
     CHECKSUMS,
     CONTENT_MD5,
     CONDITIONAL_WRITES,
+    ROLE_ARN,
+    EXTERNAL_ID,
+    SESSION_NAME,
+    STS_ENDPOINT,
+    STS_REGION,
 ];
 
 /// Suffixes that configure the S3 clients of other systems. None affects where or how an object is stored.

@@ -28,6 +28,7 @@ pub(super) struct Settings {
     pub(super) region: String,
     /// None: from the surroundings of the process.
     pub(super) login: Option<Login>,
+    pub(super) role: Option<Role>,
     pub(super) path_style: bool,
     pub(super) encryption: Option<ServerSideEncryption>,
     pub(super) kms_key: Option<String>,
@@ -46,6 +47,17 @@ pub(super) struct Login {
     pub(super) access_key: String,
     pub(super) secret_key: Secret,
     pub(super) token: Option<Secret>,
+}
+
+/// A role to assume through STS.
+#[derive(Debug, Clone)]
+pub(super) struct Role {
+    pub(super) arn: String,
+    pub(super) external_id: Option<String>,
+    pub(super) session_name: String,
+    /// `None` leaves the choice to the SDK.
+    pub(super) sts_endpoint: Option<String>,
+    pub(super) sts_region: String,
 }
 
 impl Settings {
@@ -73,6 +85,7 @@ impl Settings {
             endpoint,
             region,
             login: login(spec)?,
+            role: None,
             path_style: flag(spec, names::PATH_STYLE)?.unwrap_or(false),
             encryption: encryption(spec)?,
             kms_key: find(spec, names::KMS_KEY)?,
@@ -87,6 +100,9 @@ impl Settings {
             Some("never") => false,
             Some(other) => return Err(wrong(names::CHECKSUMS.name, other, "auto, always or never")),
         };
+        // MinIO and Ceph serve STS on their S3 endpoint, and AWS would not know their keys.
+        let serves_sts = !settings.is_amazon() && variable("AWS_ENDPOINT_URL_STS").is_none();
+        settings.role = role(spec, &settings.region, settings.endpoint.clone().filter(|_| serves_sts))?;
         Ok(settings)
     }
 
@@ -138,6 +154,24 @@ fn login(spec: &StorageSpec) -> Result<Option<Login>> {
         (Some(_), None) => Err(missing(spec, "s3.secret_key, because s3.access_key is given")),
         (None, _) => Err(missing(spec, "s3.access_key, because s3.secret_key or s3.session_token is given")),
     }
+}
+
+fn role(spec: &StorageSpec, region: &str, default_endpoint: Option<String>) -> Result<Option<Role>> {
+    let external_id = find(spec, names::EXTERNAL_ID)?;
+    let Some(arn) = find(spec, names::ROLE_ARN)? else {
+        return match external_id {
+            Some(_) => Err(missing(spec, "s3.role_arn, because s3.external_id is given")),
+            None => Ok(None),
+        };
+    };
+    let endpoint = find(spec, names::STS_ENDPOINT)?.map(|endpoint| with_scheme(names::STS_ENDPOINT, &endpoint, None));
+    Ok(Some(Role {
+        arn,
+        external_id,
+        session_name: find(spec, names::SESSION_NAME)?.unwrap_or_else(|| "coffer".to_owned()),
+        sts_endpoint: endpoint.transpose()?.or(default_endpoint),
+        sts_region: find(spec, names::STS_REGION)?.unwrap_or_else(|| region.to_owned()),
+    }))
 }
 
 fn encryption(spec: &StorageSpec) -> Result<Option<ServerSideEncryption>> {
@@ -460,5 +494,15 @@ mod tests {
             assert!(parse(location, &[]).unwrap_err().message().contains("s3.endpoint or s3.region"));
         }
         assert_eq!(parse("gs://b", &[]).unwrap().endpoint.as_deref(), Some("https://storage.googleapis.com"));
+    }
+
+    #[test]
+    fn only_roles_for_aws_are_assumed_at_aws() {
+        let sts = |endpoint: &str| {
+            let settings = parse("s3://b", &[("aws.s3.iam_role_arn", "r"), ("s3.endpoint", endpoint)]).unwrap();
+            settings.role.unwrap().sts_endpoint
+        };
+        assert_eq!(sts("http://h:9").as_deref(), Some("http://h:9"));
+        assert_eq!(sts("s3.eu-west-1.amazonaws.com"), None);
     }
 }

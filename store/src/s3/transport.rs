@@ -1,0 +1,70 @@
+//! HTTP connections to S3 and to credential services: TLS, name resolution and proxies.
+
+use aws_smithy_http_client::Connector;
+use aws_smithy_http_client::proxy::ProxyConfig;
+use aws_smithy_http_client::tls::Provider;
+use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
+use aws_smithy_runtime_api::client::dns::{DnsFuture, ResolveDns, ResolveDnsError};
+use aws_smithy_runtime_api::client::http::{
+    HttpConnector, HttpConnectorFuture, HttpConnectorSettings, SharedHttpClient, SharedHttpConnector, http_client_fn,
+};
+use aws_smithy_runtime_api::client::orchestrator::HttpRequest;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+/// A client with one connection pool that follows `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`.
+pub(super) fn for_service(connect_timeout: Duration) -> SharedHttpClient {
+    let settings = HttpConnectorSettings::builder().connect_timeout(connect_timeout).build();
+    let shared = SharedHttpConnector::new(connector(settings, ProxyConfig::from_env()));
+    http_client_fn(move |_, _| shared.clone())
+}
+
+/// A client for the default credential chain.
+pub(super) fn for_credentials() -> SharedHttpClient {
+    http_client_fn(|settings, _| SharedHttpConnector::new(CredentialConnector(settings.clone())))
+}
+
+/// The name of the environment variable that sets a proxy for an endpoint. Its value may hold a password.
+pub(super) fn proxy_variable(endpoint: &str) -> Option<&'static str> {
+    let names =
+        if endpoint.starts_with("http://") { ["HTTP_PROXY", "http_proxy"] } else { ["HTTPS_PROXY", "https_proxy"] };
+    names
+        .into_iter()
+        .chain(["ALL_PROXY", "all_proxy"])
+        .find(|name| std::env::var(name).is_ok_and(|url| !url.is_empty()))
+}
+
+fn connector(settings: HttpConnectorSettings, proxy: ProxyConfig) -> Connector {
+    let builder = Connector::builder().connector_settings(settings).proxy_config(proxy);
+    builder.tls_provider(Provider::Rustls(CryptoMode::Ring)).build_with_resolver(Names)
+}
+
+/// Proxies HTTPS only (STS, SSO). Instance and container metadata use plain HTTP and are local to the host: a proxy would
+/// see the keys, or fetch those of its own host. Requests are rare, so connections are not pooled.
+#[derive(Debug)]
+struct CredentialConnector(HttpConnectorSettings);
+
+impl HttpConnector for CredentialConnector {
+    fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
+        let proxy =
+            if request.uri().starts_with("https://") { ProxyConfig::from_env() } else { ProxyConfig::disabled() };
+        connector(self.0.clone(), proxy).call(request)
+    }
+}
+
+/// Names of hosts as everybody resolves them, and every `bucket.localhost` as this host, whatever its name service says
+/// (RFC 6761): a server on this host can then be asked with the bucket in the host.
+#[derive(Debug, Clone, Copy)]
+struct Names;
+
+impl ResolveDns for Names {
+    fn resolve_dns<'a>(&'a self, name: &'a str) -> DnsFuture<'a> {
+        if name.to_ascii_lowercase().ends_with(".localhost") {
+            return DnsFuture::ready(Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]));
+        }
+        DnsFuture::new(async move {
+            let found = tokio::net::lookup_host((name, 0)).await.map_err(ResolveDnsError::new)?;
+            Ok(found.map(|address| address.ip()).collect())
+        })
+    }
+}
