@@ -251,8 +251,8 @@ fn connect(settings: &ClusterSettings, keytab: Option<&str>, first: usize) -> Re
 
 /// `_HOST` in a principal stands for this machine.
 fn expanded(principal: &str) -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    principal.replace("_HOST", &host.trim().to_ascii_lowercase())
+    let host = rustix::system::uname().nodename().to_string_lossy().to_ascii_lowercase();
+    principal.replace("_HOST", &host)
 }
 
 /// A keytab that came as text, in memory: it touches no disk and ends with this process.

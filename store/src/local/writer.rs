@@ -117,4 +117,15 @@ pub(super) mod tests {
         }
         assert!(name().len() < 200);
     }
+
+    #[test]
+    fn the_packaged_units_do_not_hide_the_boot_id() {
+        for unit in [
+            include_str!("../../../deploy/systemd/coffer-broker.service"),
+            include_str!("../../../deploy/systemd/coffer-be.service"),
+            include_str!("../../../deploy/systemd/coffer-fe.service"),
+        ] {
+            assert!(!unit.contains("ProcSubset=pid"), "{unit}");
+        }
+    }
 }
