@@ -19,6 +19,7 @@ mod settings;
 mod site;
 mod spelling;
 mod sweep;
+mod umask;
 mod walk;
 mod window;
 
@@ -47,6 +48,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, mpsc};
+use umask::Umask;
 use walk::{Depth, Walk};
 
 /// What hdfs-native holds of a block that it reads ahead of a slow reader: a hundred packets. A range is asked for at once
@@ -84,8 +86,8 @@ impl HdfsStore {
         }
         let settings = Settings::parse(&spec.location, &spec.properties, site)?;
         let cluster = pool::cluster(&settings.cluster)?;
-        let Settings { folder, replication, block_bytes, .. } = settings;
-        let place = Place { cluster, folder, replication, block_bytes, made: OnceCell::new() };
+        let Settings { folder, replication, block_bytes, umask, .. } = settings;
+        let place = Place { cluster, folder, replication, block_bytes, umask, made: OnceCell::new() };
         Ok(HdfsStore { place: Arc::new(place), pieces: pieces.clone() })
     }
 
@@ -120,6 +122,7 @@ struct Place {
     folder: String,
     replication: Option<u32>,
     block_bytes: Option<u64>,
+    umask: Umask,
     /// The topmost folder, of the location and those above it, that was not there before the first put.
     made: OnceCell<Option<String>>,
 }
@@ -210,8 +213,8 @@ impl Place {
     async fn make_folder(&self, folder: &str) -> Result<()> {
         let doing = format!("create folder {}", self.shown(folder));
         let asked = self.cluster.ask(&doing, ANSWER_WITHIN, |client| {
-            let folder = folder.to_owned();
-            async move { client.mkdirs(&folder, 0o755, true).await }
+            let (folder, mode) = (folder.to_owned(), self.umask.directory_mode());
+            async move { client.mkdirs(&folder, mode, true).await }
         });
         asked.await
     }

@@ -363,3 +363,18 @@ async fn a_put_given_up_leaves_no_temporary_file() -> Result<()> {
     }
     store.delete("kept", false).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn files_and_directories_follow_the_umask() -> Result<()> {
+    let Some(hdfs) = cluster("files_and_directories_follow_the_umask").await? else { return Ok(()) };
+    let _shared = ALONE.read().await;
+    let store = store(hdfs, "/umask", &[("username", "root"), ("fs.permissions.umask-mode", "077")])?;
+    store.put("a/one", from_bytes("x"), ANY).await?;
+    store.put("a/two", from_bytes("x"), ANY).await?;
+    store.rename("a/two", "b/two").await?;
+    for (path, mode) in [("a", "700"), ("a/one", "600"), ("b", "700"), ("b/two", "600")] {
+        let shown = hdfs.tell(&format!("web GET /umask/{path} op=GETFILESTATUS"))?;
+        assert!(shown.contains(&format!("\"permission\":\"{mode}\"")), "{path}: {shown}");
+    }
+    Ok(())
+}

@@ -13,6 +13,7 @@
 use super::failure;
 use super::pool::{ANSWER_WITHIN, Cluster, io};
 use super::replay::Replay;
+use super::umask::Umask;
 use super::window::{PROBE_BYTES, Passed, Window};
 use super::{Place, diagnose, parent};
 use crate::PutOptions;
@@ -129,13 +130,21 @@ impl Put {
     async fn write(&self, temporary: &str, body: &mut Replay, tries: u32) -> Result<u64> {
         let lonely = tries > WHOLE_TRIES && self.place.replication != Some(1);
         let (block_size, replication) = (self.block_bytes(), self.place.replication);
-        let options = WriteOptions { block_size, replication, ..WriteOptions::default() };
+        let umask = self.place.umask;
+        let options =
+            WriteOptions { block_size, replication, permission: umask.file_mode(), ..WriteOptions::default() };
         let doing = format!("put {}", self.place.shown(&self.target));
         let cluster = &self.place.cluster;
         self.place.made.get_or_try_init(|| self.place.missing()).await?;
         let created = cluster.ask_once(&doing, ANSWER_WITHIN, |client| {
             let (path, options) = (temporary.to_owned(), options.clone());
-            async move { client.create(&path, options).await }
+            async move {
+                // A directory that is created implicitly inherits its parent's mode, whatever the umask.
+                if umask != Umask::DEFAULT && !parent(&path).is_empty() {
+                    client.mkdirs(parent(&path), umask.directory_mode(), true).await?;
+                }
+                client.create(&path, options).await
+            }
         });
         let writer = created.await.map_err(|error| match error.kind() {
             // A part of the path is a file.

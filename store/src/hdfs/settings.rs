@@ -4,6 +4,7 @@
 //! (`dfs.`, `hadoop.`, `fs.`, `ipc.`) are all accepted, because an operator copies them from a cluster's files;
 //! `HDFS.md` lists those that have an effect.
 
+use super::umask::Umask;
 use coffer_stdx::secret::Secret;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
@@ -31,6 +32,7 @@ pub(super) struct Settings {
     pub(super) replication: Option<u32>,
     /// Size of a block; what the cluster says when not set.
     pub(super) block_bytes: Option<u64>,
+    pub(super) umask: Umask,
 }
 
 /// A cluster and who we are there.
@@ -117,11 +119,12 @@ impl Settings {
             return Err(Error::invalid(format!("property 'dfs.replication' must be from 1 to {MOST_REPLICAS}")));
         }
         let block_bytes = number(&merged, "dfs.blocksize")?.or(number(&merged, "dfs.block.size")?);
+        let umask = Umask::parse(merged.get(Umask::PROPERTY).map_or("", String::as_str))?;
         let user = given.user.filter(|_| kerberos.is_none());
         complete(&mut merged, nameservice.as_deref(), &namenodes, kerberos.is_some());
         let password = given.password;
         let cluster = ClusterSettings { url, namenodes, nameservice, properties: merged, user, kerberos, password };
-        Ok(Settings { cluster, folder, replication: replication.map(|copies| copies as u32), block_bytes })
+        Ok(Settings { cluster, folder, replication: replication.map(|copies| copies as u32), block_bytes, umask })
     }
 }
 

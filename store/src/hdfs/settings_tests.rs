@@ -132,3 +132,21 @@ fn what_is_wrong_is_named() {
 fn a_property_is_known_under_both_of_its_names() {
     assert!(same_property("hadoop.username", "username") && !same_property("hadoop.username", "kerberos_principal"));
 }
+
+#[test]
+fn the_umask_of_the_site_is_octal_or_symbolic() {
+    let umask = |text: &str| parse("hdfs://h/x", &[], &[(Umask::PROPERTY, text)]).map(|settings| settings.umask);
+    for (text, modes) in [
+        ("", (0o644, 0o755)),
+        ("077", (0o600, 0o700)),
+        ("0002", (0o664, 0o775)),
+        ("u=rwx,g=rx,o=", (0o640, 0o750)),
+        ("a+rwx,go-w,o=", (0o640, 0o750)),
+    ] {
+        let umask = umask(text).unwrap();
+        assert_eq!((umask.file_mode(), umask.directory_mode()), modes, "{text}");
+    }
+    for text in ["088", "1777", "-22", "u=q", "private"] {
+        assert!(umask(text).unwrap_err().message().contains(Umask::PROPERTY), "{text}");
+    }
+}

@@ -2,7 +2,7 @@
 //! do nothing and say nothing.
 
 /// Names that have an effect, as `HDFS.md` lists them.
-const WHOLE: [&str; 13] = [
+const WHOLE: [&str; 14] = [
     "dfs.block.size",
     "dfs.blocksize",
     "dfs.client.socket-timeout",
@@ -11,6 +11,7 @@ const WHOLE: [&str; 13] = [
     "dfs.nameservices",
     "dfs.replication",
     "fs.defaultFS",
+    "fs.permissions.umask-mode",
     "hadoop.kerberos.keytab",
     "hadoop.kerberos.principal",
     "hadoop.security.authentication",
