@@ -16,6 +16,9 @@ const DEFAULT_PORT: u16 = 8020;
 const MOST_REPLICAS: u32 = 512;
 /// Names that begin so are Hadoop's.
 const HADOOP: [&str; 4] = ["dfs.", "hadoop.", "fs.", "ipc."];
+/// Deprecated names that Hadoop still reads, and their replacements.
+const DEPRECATED: [(&str, &str); 3] =
+    [("fs.default.name", "fs.defaultFS"), ("dfs.block.size", "dfs.blocksize"), ("dfs.umaskmode", Umask::PROPERTY)];
 /// What hdfs-native waits for a DataNode that sends nothing, milliseconds, unless told otherwise.
 const DATANODE_SILENCE_MS: &str = "20000";
 /// Rounds through the NameNodes of a nameservice within one call; what takes longer is tried again by us.
@@ -108,8 +111,8 @@ impl Settings {
             given.take(location, name, value.trim())?;
         }
         let from_site = site.clone();
-        let mut merged = site;
-        merged.extend(given.hadoop.clone());
+        let mut merged = with_current_names(site);
+        merged.extend(with_current_names(given.hadoop.clone()));
         let (authority, folder) = split(location, &merged)?;
         let mut namenodes = Names { location, given: &given.hadoop, merged: &merged, site: &from_site };
         let (url, nameservice, namenodes) = namenodes.find(&authority)?;
@@ -118,7 +121,7 @@ impl Settings {
         if replication.is_some_and(|copies| copies == 0 || copies > u64::from(MOST_REPLICAS)) {
             return Err(Error::invalid(format!("property 'dfs.replication' must be from 1 to {MOST_REPLICAS}")));
         }
-        let block_bytes = number(&merged, "dfs.blocksize")?.or(number(&merged, "dfs.block.size")?);
+        let block_bytes = number(&merged, "dfs.blocksize")?;
         let umask = Umask::parse(merged.get(Umask::PROPERTY).map_or("", String::as_str))?;
         let user = given.user.filter(|_| kerberos.is_none());
         complete(&mut merged, nameservice.as_deref(), &namenodes, kerberos.is_some());
@@ -165,8 +168,18 @@ fn usual_name(name: &str) -> &str {
         "hadoop.username" => "username",
         "hadoop.kerberos.principal" => "kerberos_principal",
         "hadoop.kerberos.keytab" => "kerberos_keytab",
-        other => other,
+        other => DEPRECATED.iter().find(|(old, _)| *old == other).map_or(other, |(_, current)| *current),
     }
+}
+
+/// Rename deprecated properties. Where both names are set, the current one wins.
+fn with_current_names(mut properties: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    for (old, current) in DEPRECATED {
+        if let Some(value) = properties.remove(old) {
+            properties.entry(current.to_owned()).or_insert(value);
+        }
+    }
+    properties
 }
 
 impl Given {

@@ -150,3 +150,14 @@ fn the_umask_of_the_site_is_octal_or_symbolic() {
         assert!(umask(text).unwrap_err().message().contains(Umask::PROPERTY), "{text}");
     }
 }
+
+#[test]
+fn the_deprecated_name_of_the_default_file_system_is_read() {
+    let (old, current) = (("fs.default.name", "hdfs://old:1"), ("fs.defaultFS", "hdfs://current:1"));
+    assert_eq!(parse("hdfs:///x", &[], &[old]).unwrap().cluster.url, old.1);
+    assert_eq!(parse("hdfs:///x", &[old], &[]).unwrap().cluster.url, old.1);
+    assert_eq!(parse("hdfs:///x", &[current], &[old]).unwrap().cluster.url, current.1);
+    assert_eq!(parse("hdfs:///x", &[old], &[current]).unwrap().cluster.url, old.1);
+    assert_eq!(parse("hdfs:///x", &[], &[old, current]).unwrap().cluster.url, current.1);
+    assert!(same_property(old.0, current.0));
+}

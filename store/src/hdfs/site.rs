@@ -4,6 +4,8 @@
 //! replaced by the property of that name, as Hadoop does it; XInclude is not followed.
 
 use coffer_stdx::{Error, Result};
+use encoding_rs::{Encoding, UTF_8};
+use roxmltree::{Document, Node, ParsingOptions};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
@@ -40,24 +42,53 @@ pub(super) fn read(folder: &Path) -> Result<BTreeMap<String, String>> {
             Ok(meta) if meta.len() > FILE_BYTES => return Err(fault(format!("is larger than {FILE_BYTES} bytes"))),
             Ok(_) => {}
         }
-        let text = std::fs::read_to_string(&path).map_err(|error| fault(error.to_string()))?;
+        let bytes = std::fs::read(&path).map_err(|error| fault(error.to_string()))?;
+        let text = decode(&bytes).map_err(fault)?;
         properties.extend(parse(&text).map_err(fault)?);
     }
     Ok(expanded(&properties))
 }
 
+/// Decode a file according to its byte order mark, else its XML declaration, else as UTF-8.
+fn decode(bytes: &[u8]) -> std::result::Result<String, String> {
+    let declared = match declared_encoding(bytes) {
+        Some(label) => Encoding::for_label(label.as_bytes())
+            .ok_or_else(|| format!("declares the unknown encoding '{label}'; save it as UTF-8"))?,
+        None => UTF_8,
+    };
+    // A declaration that is readable as ASCII is not in UTF-16, whatever it says.
+    match declared.output_encoding().decode(bytes) {
+        (text, _, false) => Ok(text.into_owned()),
+        (_, used, true) => Err(format!("is not valid {}; correct the encoding in its XML declaration", used.name())),
+    }
+}
+
+fn declared_encoding(bytes: &[u8]) -> Option<&str> {
+    let declaration = bytes.strip_prefix(b"<?xml")?.split(|byte| *byte == b'>').next()?;
+    let (_, rest) = std::str::from_utf8(declaration).ok()?.split_once("encoding")?;
+    rest.split(['"', '\'']).nth(1)
+}
+
 fn parse(text: &str) -> std::result::Result<Vec<(String, String)>, String> {
-    let tree = roxmltree::Document::parse(text).map_err(|error| format!("is no XML: {error}"))?;
+    // Without a resolver, external DTDs and entities are never fetched.
+    let options = ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
+    let tree = Document::parse_with_options(text, options).map_err(|error| format!("is no XML: {error}"))?;
     let root = tree.root_element();
     if !root.has_tag_name("configuration") {
         return Err("has no <configuration>".to_owned());
     }
-    let text_of = |property: roxmltree::Node<'_, '_>, tag: &str| -> Option<String> {
-        let node = property.children().find(|node| node.has_tag_name(tag))?;
-        Some(node.text().unwrap_or_default().trim().to_owned())
+    let sections = root.descendants().filter(|node| node.has_tag_name("configuration"));
+    let properties = sections.flat_map(|section| section.children()).filter(|node| node.has_tag_name("property"));
+    Ok(properties.filter_map(|property| Some((field(property, "name")?, field(property, "value")?))).collect())
+}
+
+/// The text of a child element without its comments, or the attribute that Hadoop accepts in its place.
+fn field(property: Node<'_, '_>, name: &str) -> Option<String> {
+    let text: String = match property.children().find(|node| node.has_tag_name(name)) {
+        Some(element) => element.children().filter(|node| node.is_text()).filter_map(|node| node.text()).collect(),
+        None => property.attribute(name)?.to_owned(),
     };
-    let properties = root.children().filter(|node| node.has_tag_name("property"));
-    Ok(properties.filter_map(|property| Some((text_of(property, "name")?, text_of(property, "value")?))).collect())
+    Some(text.trim().to_owned())
 }
 
 /// Every `${name}` replaced, where there is such a property.
@@ -124,5 +155,28 @@ mod tests {
             let error = read(dir.path()).unwrap_err();
             assert!(error.message().contains("hdfs-site.xml") && error.message().contains(says), "{error}");
         }
+    }
+
+    #[test]
+    fn comments_doctypes_and_encodings_do_not_change_a_value() {
+        let file = |prolog: &str, value: &str| {
+            format!("{prolog}<configuration><property><name>a</name><value>{value}</value></property></configuration>")
+        };
+        let latin1 = |text: String| text.chars().map(|letter| u8::try_from(letter).unwrap()).collect::<Vec<u8>>();
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("core-site.xml");
+        for bytes in [
+            file("", "<!-- old -->ca<!-- x --><![CDATA[f]]>é\n").into_bytes(),
+            file("<!DOCTYPE configuration SYSTEM 'configuration.dtd'>", "café").into_bytes(),
+            file("<!DOCTYPE configuration [<!ENTITY e 'caf'>]>", "&e;é").into_bytes(),
+            latin1(file("<?xml version='1.0' encoding='ISO-8859-1'?>", "café")),
+            file("\u{feff}", "café").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            "<configuration><property name='a' value='café'/></configuration>".as_bytes().to_vec(),
+        ] {
+            std::fs::write(&path, &bytes).unwrap();
+            assert_eq!(read(dir.path()).unwrap()["a"], "café", "{}", String::from_utf8_lossy(&bytes));
+        }
+        std::fs::write(&path, latin1(file("", "café"))).unwrap();
+        assert!(read(dir.path()).unwrap_err().message().contains("not valid UTF-8"));
     }
 }
