@@ -173,3 +173,33 @@ async fn a_repository_is_made_anew_where_one_was() -> Outcome {
     sql.run(&make("p", &format!("{named}, \"aws.s3.enable_ssl\" = \"false\"")).replace(&s3.endpoint, &host)).await?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn starrocks_statements_for_other_providers_work_and_hide_their_keys() -> Outcome {
+    let Some(s3) = s3("starrocks_statements_for_other_providers_work_and_hide_their_keys") else { return Ok(()) };
+    let cluster = Cluster::builder().brokers(0).start().await?;
+    let mut sql = cluster.sql();
+    let S3 { endpoint, key, secret, .. } = &s3;
+    for (scheme, key_name, secret_name) in [
+        ("oss", "fs.oss.accessKeyId", "fs.oss.accessKeySecret"),
+        ("cos", "cos.access_key", "cos.secret_key"),
+        ("cosn", "fs.cosn.userinfo.secretId", "fs.cosn.userinfo.secretKey"),
+        ("obs", "fs.obs.access.key", "fs.obs.secret.key"),
+        ("gs", "gs.access_key", "gs.secret_key"),
+    ] {
+        let place = s3.place(&s3.bucket, scheme);
+        sql.run(&format!(
+            "CREATE REPOSITORY {scheme} WITH BROKER ON LOCATION '{scheme}://{place}' PROPERTIES ('use_path_style' = 'true', \
+             's3.endpoint' = '{endpoint}', '{key_name}' = '{key}', 'aws.s3.secret_key' = '{secret}')"
+        ))
+        .await?;
+        sql.run(&format!("ALTER REPOSITORY {scheme} PROPERTIES ('{secret_name}' = '{secret}')")).await?;
+        let shown = format!("{:?}", sql.query(&format!("SHOW CREATE REPOSITORY FOR {scheme}")).await?);
+        assert!(shown.contains("WITH S3") && !shown.contains("aws.s3.secret_key"), "{shown}");
+        assert_eq!(shown.matches("*XXX").count(), 2, "{shown}");
+    }
+    for node in cluster.nodes() {
+        assert!(!std::fs::read_to_string(&node.log)?.contains(secret), "{} logs the secret", node.name);
+    }
+    Ok(())
+}

@@ -169,7 +169,9 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
     let (kind, schemes): (&str, &[&str]) = match access {
         Access::Broker(_) => return Ok(()),
         Access::S3 => ("S3", s3::SCHEMES),
-        Access::Hdfs => ("HDFS", &["hdfs", "viewfs"]),
+        // Opening the store reports it as unsupported.
+        Access::Hdfs if scheme == "viewfs" => return Ok(()),
+        Access::Hdfs => ("HDFS", &["hdfs"]),
         Access::Local => ("LOCAL", &["file"]),
     };
     if schemes.contains(&scheme) {
@@ -382,7 +384,7 @@ mod tests {
             (s3(&[("remote_name", "a/b")]), "a/b"),
             (CreateRepository { name: "a/b".to_owned(), ..s3(&[]) }, "a/b"),
             (create(RepositoryAccess::S3, "hdfs://n/p", &[]), "does not fit WITH S3"),
-            (create(RepositoryAccess::Hdfs, "s3://b/p", &[]), "hdfs:// or viewfs://"),
+            (create(RepositoryAccess::Hdfs, "s3://b/p", &[]), "which takes hdfs://"),
             (create(RepositoryAccess::Local, "s3://b/p", &[]), "does not fit WITH LOCAL"),
         ] {
             let error = wanted(statement).unwrap_err();
