@@ -3,7 +3,7 @@
 //! An object is a file; folders appear with the first object in them and go with the last one, the location's own
 //! excepted, as it may carry quotas and permissions. A put writes a temporary file and renames it, so that an object is
 //! visible as a whole or not at all (`put`). It is durable as HDFS understands it: on as many DataNodes as it has
-//! replicas, written to their disks in due time (`dfs.datanode.synconclose` makes them wait for that).
+//! replicas, each of which is asked to sync a block when it is closed.
 //!
 //! Every call has a time limit; silence, lost connections and NameNodes that change roles are tried again for a while
 //! (`pool`). Memory of a put is bounded by `window`, that of a get by the pieces it asks for.
