@@ -452,7 +452,9 @@ async fn archived_objects_missing_permissions_and_bad_regions_are_named() -> Res
         ("AccessDenied", "r", ErrorKind::Denied, "s3:ListBucket"),
         ("AccessDenied", "not_a_region", ErrorKind::Invalid, "set s3.region"),
     ] {
-        let (store, _) = scripted_with(vec![refusal("403 Forbidden", code)], &[("s3.region", region)]).await?;
+        // The SDK accepts any region with path-style addressing.
+        let properties = [("s3.region", region), ("use_path_style", "false")];
+        let (store, _) = scripted_with(vec![refusal("403 Forbidden", code)], &properties).await?;
         let error = read_all(&*store, "a", 10).await.unwrap_err();
         assert_eq!(error.kind(), kind, "{error}");
         assert!(error.message().contains(says), "{error}");

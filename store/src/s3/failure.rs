@@ -13,9 +13,16 @@ use std::time::{Duration, SystemTime};
 
 /// A clock that is off by more is why a service refuses requests.
 const CLOCKS_DIFFER_SECONDS: i64 = 240;
-/// Credential failures that a retry cannot fix: the SDK's text for a bad profile, and error codes of STS.
-const PERMANENT_CREDENTIAL_ERRORS: [&str; 5] =
-    ["not properly configured", "AccessDenied", "InvalidClientTokenId", "SignatureDoesNotMatch", "ValidationError"];
+/// Credential failures that a retry cannot fix: the SDK's texts for a bad profile (on the first request and on later
+/// ones), and error codes of STS.
+const PERMANENT_CREDENTIAL_ERRORS: [&str; 6] = [
+    "not properly configured",
+    "initialization error already taken",
+    "AccessDenied",
+    "InvalidClientTokenId",
+    "SignatureDoesNotMatch",
+    "ValidationError",
+];
 
 /// A request that failed: what it wanted, at which endpoint.
 #[derive(Debug, Clone)]
@@ -346,6 +353,8 @@ mod tests {
         let nobody =
             "the credential provider was not enabled: no credentials found in chain. Attempted: Environment: not set";
         assert_eq!(without_credentials(nobody).0, ErrorKind::Denied);
+        let repeated = "profile file credentials provider initialization error already taken";
+        assert_eq!(without_credentials(repeated).0, ErrorKind::Denied);
         for passing in [
             &format!("{nobody} Ec2InstanceMetadata: could not communicate with IMDS: timed out"),
             "identity resolver timed out after 6s",
