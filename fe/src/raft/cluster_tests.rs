@@ -208,6 +208,7 @@ impl Cluster {
         let dir = self.dirs[id as usize - 1].path();
         let log = open_log(&dir.join("log")).await;
         let machine = Machine::open(&dir.join("snapshot")).unwrap();
+        let log = log.purging_after(machine.durable_snapshot());
         self.shared.insert(id, machine.shared());
         let config = openraft::Config {
             heartbeat_interval: 60,

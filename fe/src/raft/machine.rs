@@ -129,6 +129,11 @@ impl Machine {
         self.shared.clone()
     }
 
+    /// The last entry of the snapshot on disk. Closes when this machine is dropped, which openraft does on any error.
+    pub(super) fn durable_snapshot(&self) -> watch::Receiver<Option<LogId>> {
+        self.store.durable()
+    }
+
     /// Up to where the snapshot read at the start reaches.
     pub(super) fn last_applied(&self) -> Option<LogId> {
         self.last

@@ -1,7 +1,7 @@
 //! The replicated log below the state: openraft with its log and snapshots in files of ours. All that the rest of the
 //! frontend sees of it is [`Meta`].
 //!
-//! Modules, bottom to top: `types`, `image`, `home`, `request` | `log`, `snapshot`, `machine`, `figures` | `canvass`,
+//! Modules, bottom to top: `types`, `image`, `home`, `request` | `log`, `snapshot`, `machine`, `figures`, `storage` | `canvass`,
 //! `hearing`, `peers`, `leadership`, `proposer` | `network`, `core` | `barrier`, `election` | `handle` with `opening` |
 //! `service`, `membership`, `upgrade`, `offline`.
 
@@ -32,6 +32,9 @@ pub mod service;
 #[cfg(test)]
 mod simulation_tests;
 mod snapshot;
+mod storage;
+#[cfg(test)]
+mod storage_tests;
 #[cfg(test)]
 mod tests;
 mod types;

@@ -12,10 +12,9 @@ use super::handle::Meta;
 use super::hearing::Hearing;
 use super::home::{Found, Fresh, Home};
 use super::leadership::{self, Leadership};
-use super::log::LogStore;
-use super::machine::Machine;
 use super::network::Network;
 use super::peers::{self, Peers};
+use super::storage;
 use super::types::{NodeId, TypeConfig};
 use crate::error::{Error, ErrorKind, Result};
 use crate::limits;
@@ -63,16 +62,7 @@ pub(super) async fn open(opening: Opening) -> Result<Meta> {
             Some(helper) => join(fresh, helper, &opening.address).await?,
         },
     });
-    let machine = Machine::open(&home.snapshot())?;
-    let log = LogStore::open(&home.log())?;
-    home.check_log(log.is_empty())?;
-    if let Some(purged) = log.purged().filter(|purged| machine.last_applied() < Some(*purged)) {
-        return Err(Error::corrupt(format!(
-            "metadata snapshot {} is missing or too old: the log behind it starts after entry {}",
-            home.snapshot().display(),
-            purged.index
-        )));
-    }
+    let (log, machine) = storage::open(&home).await?;
     let shared = machine.shared();
     let counters = log.counters();
     shared.count(Arc::clone(&counters));

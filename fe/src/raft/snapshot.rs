@@ -5,7 +5,7 @@
 
 use super::image;
 use super::types::{LogId, SnapshotMeta};
-use crate::error::{Context, Error, Result};
+use crate::error::{Context, Error, ErrorKind, Result};
 use crate::meta::state::State;
 use coffer_stdx::fsx;
 use std::fs::File;
@@ -16,6 +16,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context as Task, Poll};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
 
 /// Bytes written between syncs: a long queue of unwritten pages would hold up the fsyncs of the log.
 const SYNC_EVERY_BYTES: u64 = 4 << 20;
@@ -25,23 +26,30 @@ const BUFFER_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct Store {
     path: PathBuf,
-    /// Up to where the file in force reaches.
-    newest: Mutex<Option<LogId>>,
+    /// Up to where the file in force reaches. The lock is held while the file is replaced.
+    newest: Mutex<watch::Sender<Option<LogId>>>,
 }
 
 impl Store {
     /// Clean up behind a crash, and read what is there.
     pub(super) fn open(path: &Path) -> Result<(Store, Option<(SnapshotMeta, State)>)> {
-        remove_unfinished(path)?;
+        unfinished(path)?.iter().try_for_each(|file| fsx::remove(file))?;
         let found = load(path)?;
-        let newest = Mutex::new(found.as_ref().and_then(|(meta, _)| meta.last_log_id));
+        // A killed process may have renamed the file without syncing its directory.
+        path.parent().map_or(Ok(()), fsx::sync_dir)?;
+        let newest = Mutex::new(watch::Sender::new(found.as_ref().and_then(|(meta, _)| meta.last_log_id)));
         Ok((Store { path: path.to_owned(), newest }, found))
+    }
+
+    /// The last entry of the durable snapshot, as it changes.
+    pub(super) fn durable(&self) -> watch::Receiver<Option<LogId>> {
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner).subscribe()
     }
 
     /// A file to receive a snapshot in.
     pub(super) fn receive(&self) -> Result<SnapshotFile> {
         let path = self.aside();
-        let file = File::options().create(true).truncate(true).read(true).write(true).open(&path);
+        let file = File::options().create(true).truncate(true).read(true).write(true).mode(0o600).open(&path);
         let file = file.context(|| format!("create {}", path.display()))?;
         Ok(SnapshotFile { file: tokio::fs::File::from_std(file), path: Some(path) })
     }
@@ -89,12 +97,12 @@ impl Store {
 
     /// One that was begun earlier and ends later must not replace a newer one: the log before that may be gone.
     fn put_in_force(&self, path: &Path, reaches: Option<LogId>) -> Result<()> {
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        if *newest > reaches {
+        let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        if *newest.borrow() > reaches {
             return fsx::remove(path);
         }
         fsx::rename_durably(path, &self.path)?;
-        *newest = reaches;
+        newest.send_replace(reaches);
         Ok(())
     }
 
@@ -132,19 +140,44 @@ pub(super) fn write_image(path: &Path, meta: &SnapshotMeta, state: &State) -> Re
     Ok(bytes)
 }
 
-fn remove_unfinished(path: &Path) -> Result<()> {
-    let (Some(dir), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
+/// Earlier releases could purge the log before the received snapshot was renamed. If the snapshot at `path` ends before
+/// `purged` and the received file is still there and intact, finish that installation.
+pub(super) fn recover_received(path: &Path, purged: LogId) -> Result<()> {
+    let current = open(path)?.map(|file| image::read_meta(BufReader::new(file), path)).transpose()?;
+    if current.and_then(|meta| meta.last_log_id) >= Some(purged) {
         return Ok(());
+    }
+    for received in unfinished(path)? {
+        match load(&received) {
+            Ok(Some((meta, _))) if meta.last_log_id == Some(purged) => {
+                File::open(&received)
+                    .and_then(|file| file.sync_all())
+                    .context(|| format!("sync {}", received.display()))?;
+                tracing::warn!(index = purged.index, "finishing an interrupted installation of a metadata snapshot");
+                return fsx::rename_durably(&received, path);
+            }
+            Err(error) if error.kind() != ErrorKind::Corrupt => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// The temporary files beside the snapshot at `path`.
+pub(super) fn unfinished(path: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    let (Some(dir), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
+        return Ok(files);
     };
     for entry in std::fs::read_dir(dir).context(|| format!("list {}", dir.display()))? {
         let entry = entry.context(|| format!("list {}", dir.display()))?;
         let found = entry.file_name().to_string_lossy().into_owned();
         let rest = found.strip_prefix(name).filter(|rest| rest.starts_with('.') && rest.ends_with(fsx::TMP_SUFFIX));
         if rest.is_some() {
-            fsx::remove(&entry.path())?;
+            files.push(entry.path());
         }
     }
-    Ok(())
+    Ok(files)
 }
 
 /// Syncs on the way.

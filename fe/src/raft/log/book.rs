@@ -16,6 +16,8 @@ pub(in crate::raft) struct Book<P> {
     pub(in crate::raft) purged: Option<LogId>,
     /// An entry known to be committed; later ones may be as well.
     pub(in crate::raft) committed: Option<LogId>,
+    /// Whether there ever was an entry, even if all were truncated since.
+    pub(super) had_entries: bool,
     /// Indexes of entries in memory, oldest first; some may be gone.
     cached: VecDeque<u64>,
     cached_bytes: usize,
@@ -37,6 +39,7 @@ impl<P> Default for Book<P> {
             vote: None,
             purged: None,
             committed: None,
+            had_entries: false,
             cached: VecDeque::new(),
             cached_bytes: 0,
         }
@@ -49,6 +52,7 @@ impl<P: Clone> Book<P> {
         match kind {
             Kind::Entry => {
                 let (index, _) = frame::numbered(payload)?;
+                self.had_entries = true;
                 self.slots.insert(index, Slot { entry: None, place: Some(place), bytes: payload.len() });
             }
             Kind::Truncate => self.truncate(frame::numbered(payload)?.0),
@@ -70,6 +74,7 @@ impl<P: Clone> Book<P> {
     pub(in crate::raft) fn append(&mut self, entry: Arc<Entry>, bytes: usize) {
         let index = entry.log_id.index;
         self.forget(index);
+        self.had_entries = true;
         self.slots.insert(index, Slot { entry: Some(entry), place: None, bytes });
         self.cached.push_back(index);
         self.cached_bytes += bytes;

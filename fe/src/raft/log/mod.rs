@@ -31,7 +31,7 @@ use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// Jobs that wait for the writer; openraft waits beyond.
 const MAX_WAITING_JOBS: usize = 1_024;
@@ -41,6 +41,8 @@ const MAX_WAITING_JOBS: usize = 1_024;
 pub(super) struct LogStore {
     shared: Arc<Shared>,
     jobs: mpsc::Sender<Job>,
+    /// See [`LogStore::purging_after`].
+    durable_snapshot: Option<watch::Receiver<Option<LogId>>>,
 }
 
 struct Shared {
@@ -95,7 +97,12 @@ impl LogStore {
         let mut writer = Writer { shared: Arc::clone(&shared), files, committed: None, failed: None };
         let thread = std::thread::Builder::new().name("raft-log".to_owned());
         thread.spawn(move || writer.run(receiver)).context(|| "start the log writer")?;
-        Ok(LogStore { shared, jobs })
+        Ok(LogStore { shared, jobs, durable_snapshot: None })
+    }
+
+    /// Make every purge wait until the snapshot on disk covers it. The purge fails if the channel closes first.
+    pub(super) fn purging_after(self, durable_snapshot: watch::Receiver<Option<LogId>>) -> LogStore {
+        LogStore { durable_snapshot: Some(durable_snapshot), ..self }
     }
 
     /// The last entry purged; a snapshot must reach at least there.
@@ -106,7 +113,7 @@ impl LogStore {
     /// Whether it never had an entry.
     pub(super) fn is_empty(&self) -> bool {
         let book = self.shared.book();
-        book.purged.is_none() && book.last().is_none()
+        book.purged.is_none() && !book.had_entries
     }
 
     /// What the log did since the start.
@@ -373,6 +380,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, to: LogId) -> std::result::Result<(), Stop> {
+        if let Some(snapshot) = &mut self.durable_snapshot {
+            let covered = snapshot.wait_for(|last| *last >= Some(to)).await.is_ok();
+            if !covered {
+                let text = format!("cannot purge the log up to entry {}: its snapshot was not installed", to.index);
+                return Err(writing(Error::unavailable(text)));
+            }
+        }
         let record = json(&to).map_err(writing)?;
         self.shared.book().purge(to);
         self.write(Work::Purge(to.index, record)).await.map_err(writing)
