@@ -15,8 +15,7 @@ const CONSTRAINTS: [&str; 7] = ["PRIMARY", "UNIQUE", "FOREIGN", "CONSTRAINT", "C
 /// Kinds of indexes, which are kept and do nothing.
 const INDEX_KINDS: [&str; 6] = ["INVERTED", "BITMAP", "NGRAM_BF", "NGRAMBF", "BLOOM_FILTER", "GIN"];
 /// What may follow a column's type and Coffer does not do.
-const COLUMN_OPTIONS: [&str; 17] = [
-    "KEY",
+const COLUMN_OPTIONS: [&str; 16] = [
     "PRIMARY",
     "UNIQUE",
     "HLL_UNION",
@@ -83,15 +82,20 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
         properties: Properties::new(),
     };
     clauses(cursor, &mut create)?;
-    if let Some((_, keys)) = &create.keys {
-        for column in &mut create.columns {
-            column.key = keys.iter().any(|key| key.eq_ignore_ascii_case(&column.name));
+    for column in &mut create.columns {
+        let listed = create.keys.iter().flat_map(|(_, keys)| keys).any(|key| key.eq_ignore_ascii_case(&column.name));
+        if column.key && !listed {
+            return Err(Error::not_supported(format!(
+                "KEY of column '{}' alone is not supported: list the column in DUPLICATE KEY, UNIQUE KEY or AGGREGATE KEY",
+                column.name
+            )));
         }
+        column.key = listed;
     }
     Ok(Statement::CreateTable(Box::new(create)))
 }
 
-/// `name type [aggregation] [[NOT] NULL] [DEFAULT value] [COMMENT "text"]`, all after the type in any order.
+/// `name type [KEY] [aggregation] [[NOT] NULL] [DEFAULT value] [COMMENT "text"]`, all after the type in any order.
 pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<Column> {
     if cursor.is_one_of(&CONSTRAINTS) {
         let word = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
@@ -110,6 +114,8 @@ pub(super) fn column(cursor: &mut Cursor<'_>) -> Result<Column> {
             }
         } else if cursor.eat_all(&["NOT", "NULL"]) {
             column.nullable = false;
+        } else if cursor.eat("KEY") {
+            column.key = true;
         } else if cursor.eat("NULL") {
             column.nullable = true;
         } else if cursor.eat("DEFAULT") {

@@ -76,6 +76,11 @@ impl Altered<'_> {
         if self.schema.columns.len() >= limits::MAX_COLUMNS {
             return Err(Error::limit(format!("a table has at most {} columns", limits::MAX_COLUMNS)));
         }
+        if column.key {
+            return Err(Error::not_supported(format!(
+                "adding key columns is not supported: add '{name}' without KEY, or copy the rows into a new table"
+            )));
+        }
         if self.schema.model == Model::Aggregate && column.aggregate.is_none() {
             return Err(Error::not_supported(format!(
                 "adding key columns is not supported: column '{name}' of an AGGREGATE KEY table needs an aggregation"
@@ -152,6 +157,11 @@ impl Altered<'_> {
         let before = self.schema.columns[at].clone();
         let name = &before.name;
         columns::check(wanted)?;
+        if wanted.key && !before.key {
+            return Err(Error::not_supported(format!(
+                "making value column '{name}' a key is not supported: leave out KEY, or copy the rows into a new table"
+            )));
+        }
         if wanted.kind != before.kind {
             if !widens(before.kind, wanted.kind) {
                 return Err(Error::not_supported(format!(
@@ -186,7 +196,12 @@ impl Altered<'_> {
         };
         columns::check(&changed)?;
         self.schema.columns[at] = changed;
-        if *place == Place::Same {
+        let stays = match place {
+            Place::Same => true,
+            Place::First => at == 0,
+            Place::After(other) => self.find(other)? + 1 == at,
+        };
+        if stays {
             return Ok(());
         }
         if before.key {
@@ -375,6 +390,32 @@ mod tests {
             (decimal(9, 2), decimal(10, 4), false),
         ] {
             assert_eq!(widens(from, to), wide, "{from} {to}");
+        }
+    }
+
+    #[test]
+    fn a_definition_may_repeat_that_a_column_is_a_key_and_where_it_is() {
+        let unique = table(
+            "CREATE TABLE t (k INT KEY, s VARCHAR(5), v INT) UNIQUE KEY (k, s) DISTRIBUTED BY HASH (k) BUCKETS 1",
+        );
+        let widened = alter(&unique, "MODIFY COLUMN s VARCHAR(50)").unwrap().schema;
+        for rest in ["KEY", "KEY NULL", "NULL KEY", "KEY AFTER k", "AFTER K", "KEY, MODIFY COLUMN k INT KEY FIRST"] {
+            assert_eq!(
+                alter(&unique, &format!("MODIFY COLUMN s VARCHAR(50) {rest}")).unwrap().schema,
+                widened,
+                "{rest}"
+            );
+        }
+        for (sql, text) in [
+            ("MODIFY COLUMN v INT KEY", "making value column 'v' a key"),
+            ("MODIFY COLUMN s VARCHAR(50) KEY FIRST", "moving key columns"),
+            ("ADD COLUMN a INT KEY AFTER s", "adding key columns"),
+        ] {
+            let error = alter(&unique, sql).unwrap_err();
+            assert!(error.message().contains(text), "{sql}: {error}");
+        }
+        for sql in ["CREATE TABLE t (k INT, v INT KEY) UNIQUE KEY (k)", "CREATE TABLE t (v INT KEY)"] {
+            assert!(crate::sql::parse(sql).unwrap_err().message().contains("KEY of column 'v'"), "{sql}");
         }
     }
 }
