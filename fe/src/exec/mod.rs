@@ -57,7 +57,7 @@ pub async fn execute(context: &Context, session: &mut Session, statement: Statem
         Statement::Use(name) => use_database(context, session, name),
         Statement::Set(assignments) => {
             variables::set(session, &assignments)?;
-            Ok(Answer::ok())
+            Ok(Answer::Done(Done { warnings: variables::warnings(session, &assignments), ..Done::default() }))
         }
         Statement::Transaction => Ok(Answer::ok()),
         Statement::LockTables(locks) => lock_tables(context, session, &locks),

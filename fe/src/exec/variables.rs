@@ -192,6 +192,29 @@ pub fn set(session: &mut Session, assignments: &[(String, String)]) -> Result<()
     Ok(())
 }
 
+/// Warnings for the assignments of a successful [`set`] that are remembered but not followed.
+pub(super) fn warnings(session: &Session, assignments: &[(String, String)]) -> Vec<String> {
+    let warning = |(name, _): &(String, String)| match name.to_ascii_lowercase().as_str() {
+        "names" | "character_set" | "charset" => charset_warning(&value_of(session, "character_set_results")?),
+        name if name.starts_with("character_set_") => charset_warning(&value_of(session, name)?),
+        _ => None,
+    };
+    let mut warnings: Vec<String> = assignments.iter().filter_map(warning).collect();
+    warnings.dedup();
+    warnings
+}
+
+/// Text is never converted, which is right for UTF-8 and for the values that ask for no conversion.
+fn charset_warning(charset: &str) -> Option<String> {
+    let unconverted = ["utf8mb4", "utf8mb3", "utf8", "binary", "null", ""];
+    (!unconverted.iter().any(|known| known.eq_ignore_ascii_case(charset))).then(|| {
+        format!(
+            "character set '{charset}' has no effect: statements, stored text and results are always UTF-8, so non-ASCII text \
+             may be refused or displayed wrongly; configure the client for utf8mb4"
+        )
+    })
+}
+
 fn set_names(session: &mut Session, charset: &str) -> Result<()> {
     let charset = charset.to_ascii_lowercase();
     if !["utf8mb4", "utf8", "utf8mb3", "binary", "ascii", "latin1", "default"].contains(&charset.as_str()) {
@@ -472,5 +495,26 @@ mod tests {
             (0..=limits::MAX_SESSION_VARIABLES).map(|n| (format!("@v{n}"), String::new())).collect();
         let error = set(&mut Session::new(1, "root", "h"), &many).unwrap_err();
         assert!(error.message().contains("at most"));
+    }
+
+    #[test]
+    fn settings_without_effect_succeed_with_a_warning() {
+        for (sql, expected) in [
+            ("SET NAMES latin1", Some("'latin1' has no effect")),
+            ("SET CHARACTER SET ascii", Some("'ascii' has no effect")),
+            ("SET character_set_client = gbk, character_set_results = gbk", Some("'gbk' has no effect")),
+            ("SET @saved = 'latin1', character_set_connection = @saved", Some("'latin1' has no effect")),
+            ("SET @saved = @@character_set_client, character_set_client = @saved", None),
+            ("SET NAMES UTF8, character_set_results = NULL", None),
+            ("SET NAMES binary", None),
+            ("SET NAMES DEFAULT", None),
+        ] {
+            let Ok(crate::sql::ast::Statement::Set(assignments)) = crate::sql::parse(sql) else { panic!("{sql}") };
+            let mut session = Session::new(1, "root", "h");
+            set(&mut session, &assignments).unwrap();
+            let found = warnings(&session, &assignments);
+            assert_eq!(found.len(), usize::from(expected.is_some()), "{sql}: {found:?}");
+            assert!(expected.is_none_or(|text| found[0].contains(text)), "{sql}: {found:?}");
+        }
     }
 }
