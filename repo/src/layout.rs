@@ -17,6 +17,7 @@
 
 use crate::checksum::{Checksum, parse_hex, write_hex};
 use coffer_stdx::{Error, Result};
+use coffer_store::path::MAX_SEGMENT_BYTES;
 use std::fmt;
 use std::str::FromStr;
 
@@ -30,36 +31,41 @@ const META_PREFIX: &str = "__meta_";
 const INFO_PREFIX: &str = "__info_";
 const DROP_PREFIX: &str = "__drop_";
 
-/// Longest repository name, bytes.
-pub const MAX_NAME_BYTES: usize = 64;
-/// Longest label, bytes.
-pub const MAX_LABEL_BYTES: usize = 128;
+/// Longest repository name, bytes of UTF-8: what fits in a folder name.
+pub const MAX_NAME_BYTES: usize = MAX_SEGMENT_BYTES - ROOT_PREFIX.len();
+/// Longest label, bytes of UTF-8: what fits in a folder name.
+pub const MAX_LABEL_BYTES: usize = MAX_SEGMENT_BYTES - SNAPSHOT_PREFIX.len();
+const MAX_NAME_CHARS: usize = 64;
+const MAX_LABEL_CHARS: usize = 128;
 const TIMESTAMP_PATTERN: &[u8; 19] = b"dddd-dd-dd-dd-dd-dd";
 
-/// Names and labels are compared as they are, case included.
-fn is_word(text: &str, limit: usize, also: &[u8]) -> bool {
-    (1..=limit).contains(&text.len())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_' || also.contains(&byte))
+/// Whether a character may be part of a name or label: a letter, digit or combining mark of any script, `_` or `-`.
+pub fn is_name_char(character: char) -> bool {
+    character == '-' || unicode_ident::is_xid_continue(character)
 }
 
-/// Check a repository name: `^[-_A-Za-z0-9]{1,64}$`.
+/// Check a repository name: 1 to 64 of [`is_name_char`], in at most [`MAX_NAME_BYTES`].
 pub fn check_name(name: &str) -> Result<()> {
-    if is_word(name, MAX_NAME_BYTES, b"") {
+    let fits = (1..=MAX_NAME_BYTES).contains(&name.len()) && name.chars().count() <= MAX_NAME_CHARS;
+    if fits && name.chars().all(is_name_char) {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "repository name '{}' does not match ^[-_A-Za-z0-9]{{1,64}}$: choose another name",
+        "repository name '{}' does not match the rule of 1 to {MAX_NAME_CHARS} letters, digits, '-' or '_' in at most \
+         {MAX_NAME_BYTES} bytes of UTF-8: choose another name",
         name.escape_debug()
     )))
 }
 
-/// Check a snapshot label: `^[-_A-Za-z0-9:]{1,128}$`.
+/// Check a snapshot label: 1 to 128 of [`is_name_char`] or `:`, in at most [`MAX_LABEL_BYTES`].
 pub fn check_label(label: &str) -> Result<()> {
-    if is_word(label, MAX_LABEL_BYTES, b":") {
+    let fits = (1..=MAX_LABEL_BYTES).contains(&label.len()) && label.chars().count() <= MAX_LABEL_CHARS;
+    if fits && label.chars().all(|character| is_name_char(character) || character == ':') {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "label '{}' does not match ^[-_A-Za-z0-9:]{{1,128}}$: choose another label",
+        "label '{}' does not match the rule of 1 to {MAX_LABEL_CHARS} letters, digits, '-', '_' or ':' in at most \
+         {MAX_LABEL_BYTES} bytes of UTF-8: choose another label",
         label.escape_debug()
     )))
 }

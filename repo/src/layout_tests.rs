@@ -47,7 +47,7 @@ fn names_labels_and_timestamps_are_checked() {
     for good in ["a", "A:b-c_9", &"x".repeat(128)] {
         check_label(good).unwrap();
     }
-    for bad in ["", "a b", "ä", "a/b", "a.b", "..", "a\n", &"x".repeat(129)] {
+    for bad in ["", "a b", "a／b", "a\u{a0}b", "a\u{202e}b", "a/b", "a.b", "..", "a\n", &"x".repeat(129)] {
         assert!(check_label(bad).is_err(), "{bad}");
     }
     for bad in ["", "a:b", "a/b", &"x".repeat(65)] {
@@ -57,6 +57,20 @@ fn names_labels_and_timestamps_are_checked() {
         assert!(SnapshotId::new("l", bad).is_err(), "{bad}");
     }
     assert_eq!(SnapshotId::new("l", TS).unwrap().to_string(), "'l' of 2022-04-08-15-52-29");
+}
+
+#[test]
+fn non_ascii_names_are_stored_as_they_are_and_fit_in_a_path() {
+    let (name, longest) = ("库".repeat(60), "备".repeat(65));
+    let layout = Layout::new(&name).unwrap();
+    for label in ["é", "e\u{301}", "ชื่อ", "हिन्दी", "𠮷", &longest] {
+        let folder = layout.snapshot_folder(label);
+        assert_eq!(folder, format!("__coffer_repository_{name}/__ss_{label}"));
+        coffer_store::path::check(&folder).unwrap();
+        assert_eq!(layout.parse_snapshot_folder(&folder), Some(label));
+    }
+    assert!(check_name(&format!("{name}x")).unwrap_err().message().contains("180 bytes"));
+    assert!(check_label(&format!("{longest}x")).unwrap_err().message().contains("195 bytes"));
 }
 
 #[test]

@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<ExitCode> {
     let mut state = match state {
         Some(state) => state,
         None => {
-            let label = args.label.clone().unwrap_or_else(|| format!("migrate_{}_{}", args.database, seconds_now()));
+            let label = args.label.clone().unwrap_or_else(|| default_label(&args.database));
             let plan = run.plan(&request, &label).await.map_err(refusal)?;
             let refused = !plan.objections.is_empty();
             if refused || args.dry_run {
@@ -95,6 +95,12 @@ fn refusal(error: Error) -> Error {
         ErrorKind::Denied => Error::invalid(error.message()),
         _ => error,
     }
+}
+
+/// A long non-ASCII database name is shortened, because a label has at most 195 bytes.
+fn default_label(database: &str) -> String {
+    const MAX_DATABASE_BYTES: usize = 160;
+    format!("migrate_{}_{}", &database[..database.floor_char_boundary(MAX_DATABASE_BYTES)], seconds_now())
 }
 
 fn request(args: &MigrateArgs, from: &Login, to: &Login) -> Result<Request> {

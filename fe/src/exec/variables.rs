@@ -9,6 +9,7 @@ use crate::error::{Error, Result, number};
 use crate::exec::session::Session;
 use crate::limits;
 use crate::query::zone;
+use crate::sql::names::UNICODE_NAMES;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +81,7 @@ const KNOWN: &[(&str, Kind, &str)] = &[
     ("enable_profile", Switch, "0"),
     ("enable_sql_cache", Switch, "0"),
     (CONSISTENT_READS, Switch, "1"),
-    ("enable_unicode_name_support", Fixed, "0"),
+    (UNICODE_NAMES, Switch, "1"),
     ("enable_vectorized_engine", Switch, "1"),
     ("event_scheduler", Fixed, "OFF"),
     ("exec_mem_limit", Number, "2147483648"),
@@ -197,6 +198,8 @@ pub(super) fn warnings(session: &Session, assignments: &[(String, String)]) -> V
     let warning = |(name, _): &(String, String)| match name.to_ascii_lowercase().as_str() {
         "names" | "character_set" | "charset" => charset_warning(&value_of(session, "character_set_results")?),
         name if name.starts_with("character_set_") => charset_warning(&value_of(session, name)?),
+        UNICODE_NAMES => (value_of(session, UNICODE_NAMES)? == "0")
+            .then(|| format!("{UNICODE_NAMES} has no effect: non-ASCII names are always allowed")),
         _ => None,
     };
     let mut warnings: Vec<String> = assignments.iter().filter_map(warning).collect();
@@ -506,6 +509,9 @@ mod tests {
             ("SET @saved = 'latin1', character_set_connection = @saved", Some("'latin1' has no effect")),
             ("SET @saved = @@character_set_client, character_set_client = @saved", None),
             ("SET NAMES UTF8, character_set_results = NULL", None),
+            ("SET enable_unicode_name_support = false", Some("always allowed")),
+            ("SET GLOBAL enable_unicode_name_support = true", None),
+            ("SET @@global.enable_unicode_name_support = 1", None),
             ("SET NAMES binary", None),
             ("SET NAMES DEFAULT", None),
         ] {

@@ -80,7 +80,8 @@ async fn redirect(
     match loads.check_login(login, (&database, &table)).await {
         Ok(_) => {}
         Err(error) if error.number() == number::TABLE_DENIED => {
-            let label = headers.get("label").and_then(|label| label.to_str().ok()).unwrap_or_default();
+            let label =
+                headers.get("label").and_then(|label| std::str::from_utf8(label.as_bytes()).ok()).unwrap_or_default();
             let statement = statement(&database, &table, label);
             loads.note_begin(Begun { user, host, database, statement, since }, Err(&error));
             return failed(StatusCode::FORBIDDEN, &error);
@@ -91,17 +92,23 @@ async fn redirect(
 }
 
 fn location(user: &str, password: &Secret, backend: &str, path: &str) -> Result<HeaderValue> {
-    let (scheme, user, password) = (http_scheme(), escaped(user), escaped(password.reveal()));
+    let (user, password) = (escaped(user, is_unreserved), escaped(password.reveal(), is_unreserved));
+    // Some clients send non-ASCII names unencoded, and would read them back from a header as Latin-1.
+    let (scheme, path) = (http_scheme(), escaped(path, |byte| byte.is_ascii()));
     let address = format!("{scheme}://{user}:{password}@{backend}{path}");
     HeaderValue::from_str(&address)
         .map_err(|_| Error::invalid("the path of the load has characters that no address has"))
 }
 
-/// Percent-encoded, all but the characters that need not be.
-fn escaped(text: &str) -> String {
+fn is_unreserved(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
+}
+
+/// Percent-encoded, except for the bytes to `keep`.
+fn escaped(text: &str, keep: fn(u8) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+        if keep(byte) {
             out.push(char::from(byte));
         } else {
             // Writing to a String cannot fail.
@@ -133,5 +140,11 @@ mod tests {
         let (user, password) = ("root", Secret::new("p@ss:w/rd"));
         let location = location(user, &password, "10.0.0.1:8040", "/api/d/t/_stream_load?x=1").unwrap();
         assert_eq!(location, "http://root:p%40ss%3Aw%2Frd@10.0.0.1:8040/api/d/t/_stream_load?x=1");
+    }
+
+    #[test]
+    fn non_ascii_names_are_encoded_exactly_once() {
+        let location = location("root", &Secret::new(""), "be:8040", "/api/é/%C3%A9/_stream_load").unwrap();
+        assert_eq!(location, "http://root:@be:8040/api/%C3%A9/%C3%A9/_stream_load");
     }
 }

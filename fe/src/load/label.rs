@@ -1,17 +1,21 @@
 //! Labels of loads: what they may look like.
 
+use crate::sql::names::ANY_SCRIPT;
+use coffer_repo::layout::is_name_char;
 use coffer_stdx::{Error, Result};
 
 /// Longest label, characters.
 const MAX_CHARS: usize = 128;
 
-/// Whether a label is well-formed: 1 to 128 of letters, digits, `-`, `_`, `:` and `.`.
+/// Whether a label is well-formed: 1 to 128 of letters and digits of any script, `-`, `_`, `:` and `.`.
 pub(super) fn check(label: &str) -> Result<()> {
-    let allowed = |character: char| character.is_ascii_alphanumeric() || "-_:.".contains(character);
-    if (1..=MAX_CHARS).contains(&label.len()) && label.chars().all(allowed) {
+    let allowed = |character: char| is_name_char(character) || ":.".contains(character);
+    if (1..=MAX_CHARS).contains(&label.chars().count()) && label.chars().all(allowed) {
         return Ok(());
     }
-    Err(Error::invalid(format!("Label format error. regex: ^[-_A-Za-z0-9:.]{{1,{MAX_CHARS}}}$, label: {label}")))
+    Err(Error::invalid(format!(
+        "Label format error. regex: ^[-_A-Za-z0-9:.]{{1,{MAX_CHARS}}}$, label: {label} {ANY_SCRIPT}"
+    )))
 }
 
 #[cfg(test)]
@@ -20,10 +24,10 @@ mod tests {
 
     #[test]
     fn labels_follow_the_known_rule() {
-        for label in ["a", "load_2024-01-01", "a:b.c", &"x".repeat(128)] {
+        for label in ["a", "load_2024-01-01", "a:b.c", &"导".repeat(128), &"x".repeat(128)] {
             assert_eq!(check(label), Ok(()), "{label}");
         }
-        for label in ["", "a b", "ü", "a/b", &"x".repeat(129)] {
+        for label in ["", "a b", "€", "a/b", &"x".repeat(129)] {
             assert!(check(label).unwrap_err().message().starts_with("Label format error. regex:"), "{label}");
         }
     }

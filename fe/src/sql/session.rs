@@ -2,6 +2,7 @@
 
 use super::ast::{Statement, TableLock};
 use super::cursor::Cursor;
+use super::names::UNICODE_NAMES;
 use crate::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
@@ -122,9 +123,10 @@ fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
         return Ok(("character_set".to_owned(), cursor.value("a character set")?));
     }
     let global = cursor.eat_one_of(&["GLOBAL", "PERSIST"]);
-    let name = variable(cursor)?;
-    if global || name.starts_with("@@global.") {
-        let name = name.trim_start_matches("@@global.");
+    let written = variable(cursor)?;
+    let name = written.trim_start_matches("@@global.").to_owned();
+    // Non-ASCII names are always on, so the scope of that switch makes no difference.
+    if (global || name != written) && name != UNICODE_NAMES {
         return Err(Error::not_supported(format!(
             "SET GLOBAL is not supported: set '{name}' in the session, or in the configuration of the frontends"
         )));
