@@ -83,6 +83,8 @@ pub struct Config {
     /// A backup or restore that has not ended after so long is cancelled, seconds, unless it names its own timeout.
     /// Default 86400.
     pub job_timeout_s: Live,
+    /// A backup or restore of more tablets is refused; at most 1000000. Default 300000.
+    pub max_backup_tablets_per_job: Live,
 
     /// What was dropped without FORCE, and what a restore replaced, can be brought back for so long, seconds.
     /// Default 86400.
@@ -146,6 +148,7 @@ impl Default for Config {
             publish_timeout_ms: Live::new(30_000),
             label_keep_s: Live::new(3 * 86_400),
             job_timeout_s: Live::new(86_400),
+            max_backup_tablets_per_job: Live::new(crate::limits::MAX_TABLETS_PER_JOB as u64),
             catalog_trash_expire_second: Live::new(86_400),
             dynamic_partition_enable: Flag::new(true),
             dynamic_partition_check_interval_seconds: Live::new(600),
@@ -175,6 +178,7 @@ impl Options for Config {
             ("label_keep_s", Slot::Number(&self.label_keep_s)),
             ("load_timeout_s", Slot::Number(&self.load_timeout_s)),
             ("log.level", Slot::Text(&self.log.level)),
+            ("max_backup_tablets_per_job", Slot::Number(&self.max_backup_tablets_per_job)),
             ("max_dynamic_partition_num", Slot::Number(&self.max_dynamic_partition_num)),
             ("publish_timeout_ms", Slot::Number(&self.publish_timeout_ms)),
             (
@@ -245,6 +249,10 @@ impl Config {
             let most = crate::limits::MAX_PARTITIONS_PER_TABLE;
             return wrong("max_dynamic_partition_num", &format!("must be 1 to {most}"));
         }
+        let ceiling = crate::limits::TABLETS_PER_JOB_CEILING as u64;
+        if self.max_backup_tablets_per_job.get() > ceiling {
+            return wrong("max_backup_tablets_per_job", &format!("must be at most {ceiling}"));
+        }
         if self.repository_check_s == 0 {
             return wrong("repository_check_s", "must be at least 1");
         }
@@ -252,6 +260,18 @@ impl Config {
             return wrong("query_memory_mb", "must be at least 16");
         }
         self.log.check()
+    }
+
+    /// Refuse a backup or restore of more tablets than `max_backup_tablets_per_job`.
+    pub(crate) fn check_job_tablets(&self, tablets: usize) -> Result<()> {
+        let limit = self.max_backup_tablets_per_job.get();
+        if tablets as u64 <= limit {
+            return Ok(());
+        }
+        Err(Error::limit(format!(
+            "the num involved tablets {tablets} exceeds the limit {limit}; select fewer tables or partitions, or raise \
+             max_backup_tablets_per_job with ADMIN SET FRONTEND CONFIG"
+        )))
     }
 
     /// Where the audit log lies.

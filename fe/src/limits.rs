@@ -44,8 +44,10 @@ pub const MAX_ROLES: usize = 1_000;
 pub const MAX_GRANTS: usize = 10_000;
 /// Loads of one database that are not yet visible or aborted.
 pub const MAX_OPEN_TRANSACTIONS: usize = 1_000;
-/// Tablets of one backup or restore.
+/// Tablets of one backup or restore: the default of `max_backup_tablets_per_job`, and the fixed limit of earlier releases.
 pub const MAX_TABLETS_PER_JOB: usize = 300_000;
+/// The highest value of `max_backup_tablets_per_job`.
+pub const TABLETS_PER_JOB_CEILING: usize = 1_000_000;
 /// Ended backup and restore jobs kept per database, for SHOW.
 pub const MAX_ENDED_JOBS_PER_DATABASE: usize = 10;
 /// Cancelled backups kept per database beyond those, because their repository is to be looked through again.

@@ -45,6 +45,29 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_tablet_limit_of_a_job_changes_at_run_time() -> Outcome {
+    let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
+    let mut sql = place(&cluster).await?;
+    let limit = |tablets: u64| format!("ADMIN SET FRONTEND CONFIG ('max_backup_tablets_per_job' = '{tablets}')");
+    sql.run(&limit(3)).await?;
+    for (objects, tablets) in [("", 5), ("EXCLUDE (b)", 4)] {
+        let refused = sql.error(&format!("BACKUP SNAPSHOT d.s TO r {objects}")).await?.message;
+        assert!(refused.contains(&format!("tablets {tablets} exceeds the limit 3;")), "{refused}");
+    }
+    sql.run("BACKUP SNAPSHOT d.s TO r ON (a PARTITION (p1), b)").await?;
+    sql.job_finished("SHOW BACKUP FROM d").await?;
+    let timestamp = sql.timestamp("r", "s").await?;
+    let restore = format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES ('backup_timestamp' = '{timestamp}')");
+    sql.run(&limit(0)).await?;
+    assert!(sql.error(&restore).await?.message.contains("tablets 3 exceeds the limit 0;"));
+    assert!(sql.error(&limit(1_000_001)).await?.message.contains("at most 1000000"));
+    sql.run(&limit(1_000_000)).await?;
+    sql.run(&restore).await?;
+    sql.job_finished("SHOW RESTORE FROM d").await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_takes_what_it_names() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let mut sql = place(&cluster).await?;

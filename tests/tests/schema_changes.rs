@@ -165,8 +165,8 @@ async fn what_scripts_send_around_backups_is_understood() -> Outcome {
 
     let limit = sql.query("SHOW FRONTEND CONFIG LIKE 'table_name_length_limit'").await?;
     assert_eq!(limit[0].get("Value"), "64");
-    let fixed = sql.error("ADMIN SET FRONTEND CONFIG ('max_backup_tablets_per_job' = '0')").await?;
-    assert!(fixed.message.contains("is always 300000"), "{}", fixed.message);
+    let fixed = sql.error("ADMIN SET FRONTEND CONFIG ('table_name_length_limit' = '0')").await?;
+    assert!(fixed.message.contains("is always 64"), "{}", fixed.message);
     let jobs = sql.table("SHOW PROC '/jobs'").await?;
     let of_d = jobs.iter().find(|row| row[1] == "d").ok_or_else(|| anyhow::anyhow!("{jobs:?}"))?;
     assert_eq!(of_d[2..], ["2", "0", ""]);

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::exec::answer::{Answer, Done, RowSet};
 use crate::exec::context::Context;
 use crate::exec::filter::chooser;
-use crate::limits::{MAX_ENDED_JOBS_PER_DATABASE, MAX_TABLETS_PER_JOB};
+use crate::limits::MAX_ENDED_JOBS_PER_DATABASE;
 use crate::sql::ast::Properties;
 use coffer_stdx::options;
 
@@ -23,7 +23,7 @@ const INERT: (&str, &str, &str, &str) =
 const NAME_CHARACTERS: (usize, usize) = (64, 128);
 
 /// Name, value, type and meaning of what never changes.
-fn fixed() -> [(&'static str, String, &'static str, &'static str); 8] {
+fn fixed() -> [(&'static str, String, &'static str, &'static str); 7] {
     let (number, switch) = ("long", "boolean");
     [
         ("enable_debug_points", "false".to_owned(), switch, "there are no debug points"),
@@ -37,7 +37,6 @@ fn fixed() -> [(&'static str, String, &'static str, &'static str); 8] {
             number,
             "ended jobs that are kept",
         ),
-        ("max_backup_tablets_per_job", MAX_TABLETS_PER_JOB.to_string(), number, "most tablets of a backup or restore"),
         ("table_name_length_limit", NAME_CHARACTERS.0.to_string(), number, "most characters of the name of a table"),
     ]
 }

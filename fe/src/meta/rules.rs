@@ -10,7 +10,7 @@ use super::state::State;
 use crate::error::{Error, Result};
 
 /// The newest rules that this build knows.
-pub const KNOWN: u32 = GUARDED_CLEANING;
+pub const KNOWN: u32 = LARGER_JOBS;
 /// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
 /// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
 /// were changed meanwhile is refused.
@@ -21,6 +21,8 @@ pub const ACCOUNT_IDS: u32 = 2;
 pub const GUARDED_PROPERTIES: u32 = 3;
 /// A table that `clean_tables` will drop is not altered: renaming it would seem to save it.
 pub const GUARDED_CLEANING: u32 = 4;
+/// A backup or restore may have more tablets than the default of `max_backup_tablets_per_job`.
+pub const LARGER_JOBS: u32 = 5;
 
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
 fn since(command: &Command) -> u32 {

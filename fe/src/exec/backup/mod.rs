@@ -60,7 +60,9 @@ pub async fn backup(context: &Context, session: &Session, statement: Backup) -> 
                 repository.name, job.id, job.db_name
             )));
         }
-        Ok((repository, database.id, objects::choose(database, &statement.objects)?))
+        let (chosen, warnings) = objects::choose(database, &statement.objects)?;
+        context.config.check_job_tablets(objects::tablet_count(database, &chosen))?;
+        Ok((repository, database.id, (chosen, warnings)))
     })?;
     let taken = repository::within("the repository", async {
         repository::open(context, &repository).await?.label_exists(label).await

@@ -51,6 +51,18 @@ pub(super) fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, 
     Ok((chosen, warnings))
 }
 
+/// The number of tablets in what was chosen.
+pub(super) fn tablet_count(database: &Database, chosen: &Chosen) -> usize {
+    if chosen.is_empty() {
+        return database.tables.values().map(|table| table.tablets().count()).sum();
+    }
+    let tables = chosen.iter().filter_map(|(name, partitions)| Some((database.table(name)?, partitions)));
+    let partitions = tables.flat_map(|(table, names)| {
+        table.partitions.values().filter(move |partition| names.is_empty() || names.contains(&partition.name))
+    });
+    partitions.map(|partition| partition.tablets.len()).sum()
+}
+
 fn nothing_excluded(database: &Database, named: &TableRef) -> Vec<String> {
     if database.view(&named.table).is_some() {
         return Vec::new();

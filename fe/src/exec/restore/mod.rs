@@ -62,6 +62,8 @@ pub async fn restore(context: &Context, session: &Session, statement: Restore) -
     let mut warnings = select::nothing_excluded(&meta, &statement.objects, label);
     let (mut selected, selected_views) = select::select(meta, &statement.objects, label)?;
     selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
+    let partitions = selected.iter().flat_map(|one| &one.table.partitions);
+    context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
     let shown: Vec<(String, Vec<String>)> = selected
         .iter()
         .map(|one| (one.name.clone(), one.table.partitions.iter().map(|partition| partition.name.clone()).collect()))

@@ -8,6 +8,7 @@ use crate::catalog::view::View;
 use crate::error::{self, Error, Result};
 use crate::limits;
 use crate::meta::command::{Counts, NewBackup, Outcome};
+use crate::meta::rules;
 use crate::meta::state::State;
 use crate::meta::view::job_in_the_way;
 use coffer_proto::ids::{DbId, JobId};
@@ -32,13 +33,7 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         true => database.views.values().cloned().collect(),
         false => new.objects.iter().filter_map(|(name, _)| database.view(name).cloned()).collect(),
     };
-    let tablets: usize = tables.iter().map(|table| table.tablets().count()).sum();
-    if tablets > limits::MAX_TABLETS_PER_JOB {
-        return Err(Error::limit(format!(
-            "the num involved tablets {tablets} exceeds the limit {}; back up fewer tables at a time",
-            limits::MAX_TABLETS_PER_JOB
-        )));
-    }
+    check_tablets(state, tables.iter().map(|table| table.tablets().count()).sum(), "back up")?;
     let (db_name, repository_name) = (database.name.clone(), repository.name.clone());
     let objects = if new.objects.is_empty() {
         let names = tables.iter().map(|table| &table.name).chain(views.iter().map(|view| &view.name));
@@ -75,6 +70,18 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
     state.backups.insert(id, job);
     forget_old_jobs(state, new.db);
     Ok(Outcome::Created(id.0))
+}
+
+/// The hard limit of a job. The configured one differs between frontends, so the leader checks it before it proposes.
+pub(super) fn check_tablets(state: &State, tablets: usize, verb: &str) -> Result<()> {
+    let limit =
+        if state.rules < rules::LARGER_JOBS { limits::MAX_TABLETS_PER_JOB } else { limits::TABLETS_PER_JOB_CEILING };
+    if tablets <= limit {
+        return Ok(());
+    }
+    Err(Error::limit(format!(
+        "the num involved tablets {tablets} exceeds the limit {limit}; {verb} fewer tables at a time"
+    )))
 }
 
 /// The tables of a backup as they are now, each with only the partitions asked for.
@@ -544,8 +551,12 @@ mod tests {
         let partition = known.partitions.values_mut().next().unwrap();
         partition.tablets = vec![partition.tablets[0].clone(); limits::MAX_TABLETS_PER_JOB];
         let new = Command::CreateBackup(sample.new_backup());
+        sample.state.rules = rules::GUARDED_CLEANING;
         // The other partition has two.
         sample.refuses(&new, ErrorKind::Limit, "the num involved tablets 300002 exceeds the limit 300000");
+        sample.state.rules = rules::LARGER_JOBS;
+        assert!(create_backup(&mut sample.state.clone(), &sample.new_backup()).is_ok());
+        assert!(check_tablets(&sample.state, limits::TABLETS_PER_JOB_CEILING + 1, "back up").is_err());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Restore jobs: the plan gets its ids, and one entry switches every restored table at once.
 
-use super::job::{forget_old_jobs, in_state, no_way, unknown};
+use super::job::{check_tablets, forget_old_jobs, in_state, no_way, unknown};
 use super::{before, bin};
 use crate::catalog::bin::Dropped;
 use crate::catalog::database::Database;
@@ -9,7 +9,6 @@ use crate::catalog::map::Map;
 use crate::catalog::table::{Partition, Table, reserve_periods};
 use crate::catalog::view::View;
 use crate::error::{self, Error, Result};
-use crate::limits;
 use crate::meta::command::{NewRestore, Outcome, RestoreStep};
 use crate::meta::rules;
 use crate::meta::state::State;
@@ -39,13 +38,7 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
             return Err(Error::invalid(format!("Duplicated table: {name}")));
         }
     }
-    let tablets: usize = new.targets.iter().map(|target| target.table.tablets().count()).sum();
-    if tablets > limits::MAX_TABLETS_PER_JOB {
-        return Err(Error::limit(format!(
-            "the num involved tablets {tablets} exceeds the limit {}; restore fewer tables at a time",
-            limits::MAX_TABLETS_PER_JOB
-        )));
-    }
+    check_tablets(state, new.targets.iter().map(|target| target.table.tablets().count()).sum(), "restore")?;
     let (db_name, repository_name) = (database.name.clone(), repository.name.clone());
     let id = JobId(state.take_id());
     let targets = new.targets.iter().map(|target| with_ids(state, target)).collect();

@@ -4,6 +4,7 @@ use super::super::sample::Sample;
 use super::*;
 use crate::catalog::job::{JobError, RestoreOptions};
 use crate::error::ErrorKind;
+use crate::limits;
 use crate::meta::command::Command;
 use crate::meta::definition::Definition;
 use std::collections::BTreeMap;
@@ -556,6 +557,7 @@ fn replicas_of_a_lost_backend_move_or_are_done_without_but_never_the_last() {
 fn a_restore_of_more_tablets_than_a_job_may_have_is_refused() {
     let mut sample = Sample::new();
     let mut wanted = only_p1(target(&sample, "copy", None));
+    sample.state.rules = rules::GUARDED_CLEANING;
     let count = limits::MAX_TABLETS_PER_JOB + 1;
     let partition = wanted.table.partitions.values_mut().next().unwrap();
     partition.tablets = vec![partition.tablets[0].clone(); count];
