@@ -99,7 +99,7 @@ fn a_header_is_not_confused_with_data() {
     fails(&[NAMES, ("skip_lines", "5")], "k,v\n1,a\n", "skip_lines");
     fails(&[TYPES, SKIP], "k,v\nint,text\n1,a\n", "skip_lines");
     fails(&[TYPES], "k,v\n1,a\n2,b\n", "not types");
-    fails(&[NAMES], "v,k\na,1\n", "columns:v,k");
+    loads(&[NAMES], "v,k\na,1\n", "a/1");
     loads(&[NAMES, ("columns", "v,k")], "v,k\na,1\n", "1/a");
     loads(&[NAMES, ("columns", "k,v")], "v,k\na,1\n", "a/1");
 }

@@ -95,12 +95,12 @@ impl Record<'_> {
 impl Reader {
     /// For a file of this shape.
     pub fn new(shape: Shape) -> Reader {
-        Reader::with_columns(shape, &[], false)
+        Reader::with_columns(shape, &[])
     }
 
-    /// Also checks the header against the expected columns; `explicit_order` if the `columns` option listed them.
-    pub(super) fn with_columns(shape: Shape, columns: &[String], explicit_order: bool) -> Reader {
-        let preamble = Preamble::new(&shape, columns, explicit_order);
+    /// Also checks the header against the expected columns.
+    pub(super) fn with_columns(shape: Shape, columns: &[String]) -> Reader {
+        let preamble = Preamble::new(&shape, columns);
         Reader {
             shape,
             buffer: Vec::new(),

@@ -14,8 +14,6 @@ pub(super) struct Preamble {
     header_seen: u64,
     /// The columns that the file should have, in lower case; empty if unknown.
     columns: Vec<String>,
-    /// The `columns` option gave their order.
-    explicit_order: bool,
     /// `skip_lines` dropped a line that may have been the header.
     header_in_doubt: bool,
     /// A dropped line does not look like a title or header of this file.
@@ -23,12 +21,11 @@ pub(super) struct Preamble {
 }
 
 impl Preamble {
-    pub(super) fn new(shape: &Shape, columns: &[String], explicit_order: bool) -> Preamble {
+    pub(super) fn new(shape: &Shape, columns: &[String]) -> Preamble {
         Preamble {
             to_skip: shape.skip_lines.saturating_sub(shape.header_lines),
             header_lines: shape.header_lines,
             columns: columns.iter().map(|name| name.to_lowercase()).collect(),
-            explicit_order,
             ..Preamble::default()
         }
     }
@@ -77,14 +74,6 @@ impl Preamble {
         let known = self.columns.iter().filter(|column| names.contains(column)).count();
         if std::mem::take(&mut self.header_in_doubt) && known * 2 <= names.len() {
             return Err(ambiguous_header());
-        }
-        let same_set = known == self.columns.len() && known == names.len();
-        if same_set && !self.explicit_order && names != self.columns.as_slice() {
-            return Err(Error::invalid(format!(
-                "the header lists the table's columns in a different order, but CSV fields are loaded by position; \
-                 set columns:{}",
-                names.join(",")
-            )));
         }
         Ok(())
     }

@@ -111,7 +111,7 @@ impl TextParser {
             .clone()
             .unwrap_or_else(|| schema.columns.iter().map(|column| column.name.clone()).collect());
         Ok(TextParser {
-            reader: Reader::with_columns(options.shape.clone(), &file_columns, options.columns.is_some()),
+            reader: Reader::with_columns(options.shape.clone(), &file_columns),
             shape: options.shape.clone(),
             sample: Some(Vec::new()),
             builder: BatchBuilder::new(&schema),
