@@ -17,6 +17,7 @@ mod sum;
 pub mod text;
 pub mod types;
 pub mod value;
+pub mod widened_sum;
 pub mod zone;
 
 pub use condition::{Comparison, Condition, Predicate};

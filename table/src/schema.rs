@@ -85,6 +85,32 @@ pub struct Schema {
     pub past: Past,
 }
 
+/// The schema of a restored tablet, as a download task carries it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum RestoreSchema {
+    /// The snapshot's files are used as they are.
+    Unchanged(Schema),
+    /// The files are rewritten for a table with the same columns and a different column history. A backend that cannot
+    /// rewrite files fails to parse this form, which fails the restore instead of misreading columns.
+    Converted {
+        /// The schema in the snapshot.
+        from: Schema,
+        /// The schema of the existing table.
+        to: Schema,
+    },
+}
+
+impl RestoreSchema {
+    /// How files of `snapshot` are restored into the table `existing`, or into a new table.
+    pub fn new(snapshot: &Schema, existing: Option<&Schema>) -> RestoreSchema {
+        match existing.filter(|existing| existing.stored_otherwise(snapshot).is_some()) {
+            Some(existing) => RestoreSchema::Converted { from: snapshot.clone(), to: existing.clone() },
+            None => RestoreSchema::Unchanged(snapshot.clone()),
+        }
+    }
+}
+
 impl Schema {
     /// Position of a column, ignoring ASCII case.
     pub fn index_of(&self, name: &str) -> Option<usize> {

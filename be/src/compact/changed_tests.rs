@@ -12,7 +12,7 @@ use coffer_table::{Column, ColumnType, Schema};
 use std::sync::Arc;
 
 /// Rows at a version under these columns, in order.
-fn read(store: &Arc<TabletStore>, version: u64, schema: &Schema, columns: &[&str]) -> Vec<String> {
+pub(super) fn read(store: &Arc<TabletStore>, version: u64, schema: &Schema, columns: &[&str]) -> Vec<String> {
     read_where(store, (version, schema), columns, None)
 }
 
@@ -63,7 +63,7 @@ fn changed(schema: &Schema, change: impl FnOnce(&mut Schema)) -> Schema {
 
 fn files(tablet: &Arc<Tablet>, store: &Arc<TabletStore>) -> Vec<Vec<String>> {
     let (meta, pin) = tablet.hold();
-    let origin = Origin { store: store.clone(), pin: Arc::new(pin) };
+    let origin = Origin::Tablet { store: store.clone(), pin: Arc::new(pin) };
     meta.files().map(|file| columns_of(&origin, file).unwrap()).collect()
 }
 

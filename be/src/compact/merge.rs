@@ -8,7 +8,7 @@
 //! Readers of the old rowsets hold their files; versions within them can be read until `replaced_keep_s` is over.
 
 use super::policy::{self, Size};
-use super::{Claimed, Compaction};
+use super::{Claimed, Compaction, segment};
 use crate::sync;
 use crate::tablet::layout::meta_file;
 use crate::tablet::rows::ReadPlan;
@@ -20,6 +20,7 @@ use coffer_stdx::{Error, Result, fsx};
 use coffer_table::Schema;
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,11 +30,29 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 
 /// Merge once; whether there was something to merge. Blocking.
 pub(super) fn once(compaction: &Compaction, id: u64, size: Size) -> Result<bool> {
+    chosen_by(compaction, id, |segment, busy| policy::choose(segment, busy, size))
+}
+
+/// Merges the first rowsets that `choose` picks, given a segment and the version ranges that it must leave alone.
+pub(super) fn chosen_by(
+    compaction: &Compaction,
+    id: u64,
+    mut choose: impl FnMut(&TabletMeta, &[(u64, u64)]) -> Option<Range<usize>>,
+) -> Result<bool> {
     let Some(tablet) = compaction.store.tablet(id) else { return Ok(false) };
+    let (held, pin) = tablet.hold();
+    let segments = segment::split(&tablet, held)?;
     // Chosen one after the other, so that no rowset is in two merges.
     let mut merging = sync::lock(&compaction.merging);
-    let (meta, pin) = tablet.hold();
-    let Some(window) = policy::choose(&meta, &versions(&merging, id), size) else { return Ok(false) };
+    let mut busy = versions(&merging, id);
+    // Another merge may have finished since the tablet was split.
+    let range = |rowset: &Rowset| (rowset.from, rowset.to);
+    let current: BTreeSet<(u64, u64)> = tablet.meta().rowsets.iter().map(range).collect();
+    busy.extend(segments.iter().flat_map(|segment| &segment.rowsets).map(range).filter(|old| !current.contains(old)));
+    let Some((window, meta)) = segments.into_iter().find_map(|segment| Some((choose(&segment, &busy)?, segment)))
+    else {
+        return Ok(false);
+    };
     let inputs = meta.rowsets[window].to_vec();
     let (from, to) = (inputs[0].from, inputs[inputs.len() - 1].to);
     merging.push((id, from, to));
@@ -44,7 +63,7 @@ pub(super) fn once(compaction: &Compaction, id: u64, size: Size) -> Result<bool>
         let (disk, mib) = (tablet.disk().root().display(), bytes >> 20);
         return Err(Error::no_space(format!("a merge needs {mib} MiB in data directory {disk}: free or add space")));
     }
-    let origin = Origin { store: compaction.store.clone(), pin: Arc::new(pin) };
+    let origin = Origin::Tablet { store: compaction.store.clone(), pin: Arc::new(pin) };
     let output = write(compaction, &tablet, (&meta, origin), &inputs)?;
     let rowsets = inputs.len();
     install(compaction, &tablet, inputs, ((from, to), output))?;

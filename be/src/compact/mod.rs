@@ -11,6 +11,7 @@
 mod lines;
 mod merge;
 pub(crate) mod policy;
+mod segment;
 
 use crate::config::Config;
 use crate::limits::COMPACTION_LOOK_EVERY;
@@ -93,7 +94,7 @@ impl Compaction {
         if let Err(error) = &done {
             tracing::warn!(tablet = id, %error, "compaction failed");
         }
-        (id, size, done.is_ok())
+        (id, size, done.unwrap_or(false))
     }
 
     /// Remove what was replaced long enough ago.
@@ -116,6 +117,8 @@ impl Compaction {
 
 #[cfg(test)]
 mod changed_tests;
+#[cfg(test)]
+mod history_tests;
 #[cfg(test)]
 mod model_tests;
 #[cfg(test)]

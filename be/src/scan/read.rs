@@ -82,7 +82,7 @@ impl Scan {
                 schema = Some(projected(&meta, &columns, ticket.narrow && !is_changed));
             }
             let condition = ticket.condition.as_ref().map(|wanted| Condition::new(wanted, &meta.schema).map(Arc::new));
-            let origin = Origin { store: store.clone(), pin: Arc::new(pin) };
+            let origin = Origin::Tablet { store: store.clone(), pin: Arc::new(pin) };
             tablets.push_back(Wanted { origin, meta, columns, condition: condition.transpose()? });
         }
         let mut schema = schema.unwrap_or_else(ArrowSchema::empty);

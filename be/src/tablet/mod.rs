@@ -1,6 +1,7 @@
 //! Tablets at rest: paths, descriptions, files of rows, and everything that changes them durably.
 
 pub(crate) mod condition;
+pub(crate) mod convert;
 mod copies;
 mod disk;
 mod disks;

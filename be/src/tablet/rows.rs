@@ -20,6 +20,7 @@ use coffer_stdx::Result;
 use coffer_table::Schema;
 use coffer_table::condition::Filter;
 use coffer_table::merge::{Merge, Shape};
+use coffer_table::widened_sum::WidenedSums;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -64,6 +65,7 @@ pub(crate) struct ReadPlan {
     /// The columns of a merge, and where the wanted ones are among them.
     shape: Shape,
     positions: Vec<usize>,
+    sums: Option<Arc<WidenedSums>>,
     /// Which rows are wanted, and where the columns that tell are.
     condition: Option<(Arc<Condition>, Vec<usize>)>,
     /// DELETEs by version.
@@ -112,7 +114,8 @@ impl ReadPlan {
         let compile = |delete: &Deletion| Ok((delete.version, Arc::new(delete.predicate.compile(&meta.schema)?)));
         let deletes = meta.deletes.iter().map(compile).collect::<Result<_>>()?;
         let (table, shape) = (Arc::new(meta.schema.clone()), Shape::new(&meta.schema, &values)?);
-        Ok(ReadPlan { origin, table, wanted, shape, positions, condition, deletes, rows: None })
+        let sums = WidenedSums::new(&meta.schema, &values)?.map(Arc::new);
+        Ok(ReadPlan { origin, table, wanted, shape, positions, sums, condition, deletes, rows: None })
     }
 
     /// With a limit.
@@ -128,10 +131,11 @@ impl ReadPlan {
 
     /// Merge these rowsets for good: whole rows in the order of the keys, without what DELETEs among them take. Later
     /// DELETEs are left to reads, so that what comes out depends on its versions alone.
-    pub(crate) fn merge(mut self, rowsets: &[Rowset]) -> Result<Merge<Run>> {
+    pub(crate) fn merge(mut self, rowsets: &[Rowset]) -> Result<RowReader> {
         let last = rowsets.last().map_or(0, |rowset| rowset.to);
         self.deletes.retain(|(version, _)| *version <= last);
-        self.merged(rowsets.iter().flat_map(pieces).collect())
+        let open = self.open(Part::Merge(rowsets.iter().flat_map(pieces).collect()))?;
+        Ok(RowReader { plan: self, parts: VecDeque::new(), open: Some(open) })
     }
 
     fn merged(&self, pieces: Vec<Piece>) -> Result<Merge<Run>> {
@@ -139,9 +143,11 @@ impl ReadPlan {
         let runs = pieces.into_iter().map(|(file, last)| {
             let filters = self.deletes.iter().filter(|(version, _)| *version > last);
             let filters = filters.map(|(_, filter)| filter.clone()).collect();
-            Run::new(&self.origin, file, (&self.table, self.shape.arrow().clone()), bounds).without(filters)
+            Run::new(&self.origin, file, (&self.table, self.shape.arrow().clone()), bounds)
+                .without(filters)
+                .splitting(self.sums.clone())
         });
-        Merge::new(self.shape.clone(), runs)
+        Merge::new(self.sums.as_ref().map_or(&self.shape, |sums| sums.shape()).clone(), runs)
     }
 
     /// Whether a file is wanted as it is. Rows with equal keys were made one when it was written.
@@ -164,6 +170,9 @@ impl ReadPlan {
 
     /// The wanted rows and columns of a merged batch.
     fn project(&self, mut batch: RecordBatch) -> Result<RecordBatch> {
+        if let Some(sums) = &self.sums {
+            batch = sums.combine(&batch)?;
+        }
         if let Some((condition, places)) = &self.condition {
             let told: Vec<ArrayRef> = places.iter().map(|at| batch.column(*at).clone()).collect();
             let chosen = condition.choose(&told, batch.num_rows()).map_err(from_arrow)?;

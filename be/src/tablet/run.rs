@@ -21,6 +21,7 @@ use arrow::error::ArrowError;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_table::condition::Filter;
+use coffer_table::widened_sum::WidenedSums;
 use coffer_table::{BatchBuilder, Column, Past, Schema};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
@@ -29,6 +30,7 @@ use parquet::arrow::arrow_reader::{
 };
 use std::collections::VecDeque;
 use std::fs::File;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Fewest rows of a batch, however long they are.
@@ -36,10 +38,20 @@ const MIN_BATCH_ROWS: usize = 64;
 
 /// Where files are read.
 #[derive(Debug, Clone)]
-pub(crate) struct Origin {
-    pub(crate) store: Arc<TabletStore>,
-    /// Keeps the files.
-    pub(crate) pin: Arc<Pin>,
+pub(crate) enum Origin {
+    /// A registered tablet. The pin keeps its files.
+    Tablet { store: Arc<TabletStore>, pin: Arc<Pin> },
+    /// A directory whose files were verified as they were downloaded.
+    Downloaded(PathBuf),
+}
+
+impl Origin {
+    fn open(&self, file: &DataFile) -> Result<File> {
+        match self {
+            Origin::Tablet { pin, .. } => pin.tablet().open_verified(file),
+            Origin::Downloaded(dir) => Ok(File::open(dir.join(&file.name))?),
+        }
+    }
 }
 
 /// How much is read.
@@ -59,6 +71,7 @@ pub(crate) struct Run {
     schema: SchemaRef,
     /// What is left out; the key columns are the first ones then.
     filters: Vec<Arc<Filter>>,
+    sums: Option<Arc<WidenedSums>>,
     condition: Option<Arc<Condition>>,
     bounds: Bounds,
     open: Option<OpenFile>,
@@ -126,6 +139,7 @@ impl Run {
             table: table.clone(),
             schema,
             filters: Vec::new(),
+            sums: None,
             condition: None,
             bounds,
             open: None,
@@ -141,6 +155,11 @@ impl Run {
     /// Leave out rows of files whose first columns are those of the key.
     pub(crate) fn without(self, filters: Vec<Arc<Filter>>) -> Run {
         Run { filters, ..self }
+    }
+
+    /// Splits widened SUM columns by stage, for a merge.
+    pub(crate) fn splitting(self, sums: Option<Arc<WidenedSums>>) -> Run {
+        Run { sums, ..self }
     }
 
     fn read(&mut self) -> Result<Option<RecordBatch>> {
@@ -170,20 +189,24 @@ impl Run {
             let chosen = late.condition.choose(&told, batch.num_rows()).map_err(from_arrow)?;
             batch = filter_record_batch(&batch, &chosen).map_err(from_arrow)?;
         }
+        if let Some(sums) = &self.sums {
+            batch = sums.split(&batch, open.metadata.schema())?;
+        }
         self.filters.iter().try_fold(batch, |batch, filter| filter.keep(batch)).map(Some)
     }
 
     /// A file that is gone or has other bytes than were written makes its tablet bad, unless the tablet was dropped or the
     /// file replaced meanwhile.
     fn judge(&self, error: Error) -> Error {
-        let tablet = self.origin.pin.tablet();
+        let Origin::Tablet { store, pin } = &self.origin else { return error };
+        let tablet = pin.tablet();
         let mut verdict = error;
         let doubtful = matches!(verdict.kind(), ErrorKind::Corrupt | ErrorKind::NotFound | ErrorKind::Unavailable);
-        if doubtful && self.origin.store.tablet(tablet.id()).is_some_and(|now| Arc::ptr_eq(&now, tablet)) {
+        if doubtful && store.tablet(tablet.id()).is_some_and(|now| Arc::ptr_eq(&now, tablet)) {
             match tablet.verify(&self.file) {
                 Ok(()) => {}
                 Err(found) if matches!(found.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
-                    self.origin.store.mark_file_bad(tablet, &self.file.name, found.message());
+                    store.mark_file_bad(tablet, &self.file.name, found.message());
                     verdict = Error::corrupt(found.message());
                 }
                 Err(found) => verdict = found,
@@ -242,7 +265,7 @@ fn constant(column: &Column, value: Option<&str>) -> Result<ArrayRef> {
 
 /// The names of the columns that a file has.
 pub(crate) fn columns_of(origin: &Origin, file: &DataFile) -> Result<Vec<String>> {
-    let reader = origin.pin.tablet().open_verified(file)?;
+    let reader = origin.open(file)?;
     let builder = ParquetRecordBatchReaderBuilder::try_new(reader).map_err(from_parquet)?;
     Ok(builder.schema().fields().iter().map(|field| field.name().clone()).collect())
 }
@@ -284,7 +307,7 @@ impl OpenFile {
         (table, schema, condition): (&Schema, &SchemaRef, Option<&Arc<Condition>>),
         bounds: Bounds,
     ) -> Result<OpenFile> {
-        let file = origin.pin.tablet().open_verified(data)?;
+        let file = origin.open(data)?;
         let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(from_parquet)?;
         let metadata = narrowed(metadata, schema)?;
         let (mut condition, mut late) = (condition.cloned(), None);

@@ -8,6 +8,7 @@
 //! Tablets at version 1 never took a row and are in no manifest: they are made empty.
 
 use crate::snapshot::{commit, find_in};
+use crate::tablet::convert::convert;
 use crate::tablet::layout::{META, meta_file};
 use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::{DataFile, Deletion, Disk, Promise, Rowset, TabletMeta, TabletStore};
@@ -23,6 +24,7 @@ use coffer_stdx::error::Context;
 use coffer_stdx::fsx::Batch;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_table::Schema;
+use coffer_table::schema::RestoreSchema;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -161,6 +163,8 @@ struct Made {
     tmp: PathBuf,
     dir: PathBuf,
     meta: TabletMeta,
+    /// The schema that its files must be rewritten for.
+    convert_to: Option<Schema>,
     /// Room on its disk that others should not count on.
     _promise: Promise,
 }
@@ -248,10 +252,16 @@ impl Downloader<'_> {
         Ok((made, targets, fetches(wants)))
     }
 
-    async fn finish(&self, made: Vec<Made>) -> Result<()> {
+    async fn finish(&self, mut made: Vec<Made>) -> Result<()> {
+        let ctx = self.ctx.clone();
         let batches = blocking("restored metas", move || {
             let mut batches: BTreeMap<PathBuf, Batch> = BTreeMap::new();
-            for Made { root, tmp, dir, meta, .. } in &made {
+            for Made { root, tmp, dir, meta, convert_to, .. } in &mut made {
+                if let Some(schema) = convert_to {
+                    let converted = convert(tmp, meta, schema, || ctx.check());
+                    *meta =
+                        converted.context(|| format!("rewrite tablet {} for the existing table", meta.tablet_id))?;
+                }
                 let path = meta_file(tmp);
                 fs::write(&path, meta.encode()?).context(|| format!("write {}", path.display()))?;
                 batches.entry(root.clone()).or_default().rename(tmp, dir);
@@ -302,25 +312,28 @@ impl Placing {
     /// Check what the manifest says of a tablet and make an empty directory for it.
     fn start(&mut self, target: &v1::RestoreTablet, record: &TabletRecord) -> Result<Made> {
         let of = || format!("tablet {} of the snapshot, restored as {}", target.source_tablet_id, target.tablet_id);
-        let meta = new_meta(target, record).context(of)?;
+        let schema = serde_json::from_str(&target.schema);
+        let (schema, convert_to) = match schema.map_err(|error| Error::bug(format!("schema of the task: {error}")))? {
+            RestoreSchema::Unchanged(schema) => (schema, None),
+            RestoreSchema::Converted { from, to } => (from, Some(to)),
+        };
+        let meta = new_meta(target, schema, record).context(of)?;
         let (disk, promise) = self.room.take(meta.bytes()).context(of)?;
         let dir = disk.layout().restore_tablet(self.job, target.tablet_id);
         let tmp = self.run.tmp(&dir);
         fs::create_dir(&tmp).context(|| format!("create directory {}", tmp.display()))?;
-        Ok(Made { root: disk.root().to_owned(), tmp, dir, meta, _promise: promise })
+        Ok(Made { root: disk.root().to_owned(), tmp, dir, meta, convert_to, _promise: promise })
     }
 }
 
 /// The meta of the restored tablet: new ids, the rowsets as they were.
-fn new_meta(target: &v1::RestoreTablet, record: &TabletRecord) -> Result<TabletMeta> {
+fn new_meta(target: &v1::RestoreTablet, schema: Schema, record: &TabletRecord) -> Result<TabletMeta> {
     if record.version != target.version {
         return Err(Error::corrupt(format!(
             "its manifest has version {}, but its partition was backed up at version {}",
             record.version, target.version
         )));
     }
-    let schema: Schema =
-        serde_json::from_str(&target.schema).map_err(|error| Error::bug(format!("schema of the task: {error}")))?;
     let meta = TabletMeta {
         tablet_id: target.tablet_id,
         table_id: target.table_id,

@@ -6,6 +6,8 @@
 //! went through the same ones can exchange their files.
 
 use super::{Column, Schema};
+use crate::model::Aggregate;
+use crate::types::ColumnType;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +37,9 @@ pub struct PastColumn {
     /// It came to a table that was there: older files do not have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added: Option<Added>,
+    /// The earlier types of a widened SUM column, narrowest first; see [`crate::widened_sum`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub summed_as: Vec<ColumnType>,
 }
 
 /// What a column is in rows that are older than it.
@@ -82,7 +87,7 @@ impl Schema {
     /// Put a new column at this position. Rows that are there have `value`.
     pub fn add_column(&mut self, column: Column, at: usize, value: Option<String>) {
         let stored = self.free_name(&column.name);
-        let past = PastColumn { stored, added: Some(Added { value }) };
+        let past = PastColumn { stored, added: Some(Added { value }), summed_as: Vec::new() };
         self.past.columns.insert(column.name.to_ascii_lowercase(), past);
         self.columns.insert(at, column);
     }
@@ -105,6 +110,30 @@ impl Schema {
         }
     }
 
+    /// Gives a column a type that holds all values of its current one.
+    pub fn widen_column(&mut self, at: usize, kind: ColumnType) -> coffer_stdx::Result<()> {
+        let before = self.columns[at].clone();
+        // Existing rows keep the DEFAULT as the narrower type rounded it.
+        if let Some(value) = self.added_text_mut(&before.name) {
+            *value = crate::value::kept_text(&before, value)?;
+        }
+        if self.aggregate(at) == Some(Aggregate::Sum) {
+            self.past.columns.entry(before.name.to_ascii_lowercase()).or_default().summed_as.push(before.kind);
+        }
+        self.columns[at].kind = kind;
+        Ok(())
+    }
+
+    /// The earlier types of a widened SUM column, narrowest first.
+    pub fn summed_as(&self, column: &str) -> &[ColumnType] {
+        self.past.columns.get(&column.to_ascii_lowercase()).map_or(&[], |past| &past.summed_as)
+    }
+
+    /// Whether any SUM column was widened.
+    pub fn has_widened_sums(&self) -> bool {
+        self.past.columns.values().any(|past| !past.summed_as.is_empty())
+    }
+
     /// A name that no file of the table has, unless that is the column's own.
     fn free_name(&self, name: &str) -> Option<String> {
         let taken = |name: &str| {
@@ -123,6 +152,7 @@ impl Schema {
             let added = self.added(name).zip(other.added(name));
             !self.stored_name(name).eq_ignore_ascii_case(other.stored_name(name))
                 || added.is_some_and(|(here, there)| here != there)
+                || (other.past.is_in_files() && self.summed_as(name) != other.summed_as(name))
         };
         self.columns.iter().map(|column| column.name.as_str()).find(|name| differs(name))
     }

@@ -1,0 +1,154 @@
+//! For any history of loads, deletes and column changes, the rows do not depend on which rowsets were merged.
+
+use super::changed_tests::read;
+use super::tests::compaction;
+use super::{Compaction, merge};
+use crate::tablet::convert::convert;
+use crate::tablet::testing::{delete, load};
+use arrow::array::RecordBatch;
+use coffer_table::ColumnType::{
+    self, BigInt, Date, DateTime, Decimal, Double, Float, Int, LargeInt, SmallInt, TinyInt,
+};
+use coffer_table::{Aggregate, BatchBuilder, Column, Comparison, Condition, Model, Past, Predicate, Schema};
+use rand::prelude::*;
+
+const TABLET: u64 = 7;
+const SEEDS: u64 = 40;
+const STEPS: usize = 40;
+const NAMES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+
+/// Types in the order in which they widen, each with values that overflow or round when summed.
+const FAMILIES: [&[(ColumnType, [&str; 3])]; 4] = [
+    &[
+        (TinyInt, ["127", "100", "-3"]),
+        (SmallInt, ["32767", "100", "-32768"]),
+        (Int, ["2000000000", "100", "-3"]),
+        (BigInt, ["9000000000000000000", "100", "-3"]),
+        (LargeInt, ["99999999999999999999999999999999999999", "100", "-3"]),
+    ],
+    &[
+        (Decimal { precision: 2, scale: 1 }, ["9.9", "1.25", "-0.1"]),
+        (Decimal { precision: 3, scale: 2 }, ["9.99", "1.25", "1.3"]),
+        (Decimal { precision: 30, scale: 2 }, ["99.99", "1.25", "1.3"]),
+    ],
+    &[
+        (Date, ["2024-01-01", "2024-01-01 10:00:00", "2024-01-02"]),
+        (DateTime { scale: 0 }, ["2024-01-01", "2024-01-01 10:00:00", "2024-01-01 10:00:00.6"]),
+        (DateTime { scale: 6 }, ["2024-01-01", "2024-01-01 10:00:01", "2024-01-01 10:00:00.6"]),
+    ],
+    // Sums of these are the same in any order, but two of the FLOAT 2^127 overflow only as a FLOAT.
+    &[(Float, ["1.7014118346046923e38", "0", "0"]), (Double, ["1.7014118346046923e38", "0", "0"])],
+];
+
+/// A type and the wider ones of its family.
+fn family_from(kind: ColumnType) -> &'static [(ColumnType, [&'static str; 3])] {
+    let tail = |family: &'static [(ColumnType, _)]| Some(&family[family.iter().position(|(one, _)| *one == kind)?..]);
+    FAMILIES.into_iter().find_map(tail).unwrap()
+}
+
+fn value(rng: &mut StdRng, kind: ColumnType) -> Option<&'static str> {
+    rng.random_bool(0.9).then(|| family_from(kind)[0].1[rng.random_range(0..3)])
+}
+
+fn column(rng: &mut StdRng, name: &str, model: Model) -> Column {
+    let kind = FAMILIES.choose(rng).unwrap()[0].0;
+    let is_sum = Aggregate::Sum.takes(kind) && rng.random_bool(0.7);
+    let aggregate = if is_sum { Aggregate::Sum } else { Aggregate::NAMED[1..].choose(rng).unwrap().1 };
+    Column { aggregate: (model == Model::Aggregate).then_some(aggregate), ..Column::new(name, kind) }
+}
+
+fn batch(rng: &mut StdRng, schema: &Schema) -> RecordBatch {
+    let mut builder = BatchBuilder::new(schema);
+    for _ in 0..rng.random_range(1..5) {
+        for (at, column) in schema.columns.iter().enumerate() {
+            builder.push(at, value(rng, column.kind).map(str::as_bytes)).unwrap();
+        }
+        builder.end_row();
+    }
+    builder.finish().unwrap()
+}
+
+fn alter(rng: &mut StdRng, schema: &mut Schema) {
+    let at = rng.random_range(0..schema.columns.len());
+    let free = NAMES.into_iter().filter(|name| schema.index_of(name).is_none()).choose(rng);
+    match (rng.random_range(0..7), free) {
+        (0, Some(name)) => {
+            let column = column(rng, name, schema.model);
+            let is_sum = column.aggregate == Some(Aggregate::Sum);
+            let default = value(rng, column.kind).map(|text| if is_sum { "0" } else { text }.to_owned());
+            schema.add_column(column, at + 1, default);
+        }
+        (1, Some(name)) if at > 0 => schema.rename_column(at, name),
+        (2, _) if at > 0 => schema.drop_column(at),
+        _ => match family_from(schema.columns[at].kind)[1..].choose(rng) {
+            Some((wider, _)) => schema.widen_column(at, *wider).unwrap(),
+            None => return,
+        },
+    }
+    schema.past.changes += 1;
+}
+
+fn rows(replica: &Compaction, version: u64, schema: &Schema) -> Vec<String> {
+    let names: Vec<&str> = schema.columns.iter().map(|column| column.name.as_str()).collect();
+    read(&replica.store, version, schema, &names)
+}
+
+/// Runs one history on two replicas, of which only one merges. Returns the number of merges.
+fn check(seed: u64) -> usize {
+    let rng = &mut StdRng::seed_from_u64(seed);
+    let model = [Model::Aggregate, Model::Unique, Model::Aggregate, Model::Duplicate][seed as usize % 4];
+    let key = Column { key: true, ..Column::new("k", FAMILIES[..3].choose(rng).unwrap()[0].0) };
+    let columns = vec![key, column(rng, "a", model), column(rng, "b", model)];
+    let mut schema = Schema { columns, model, past: Past::default() };
+    let mut previous = schema.clone();
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let replicas = dirs.each_ref().map(|dir| compaction(dir.path()));
+    let [plain, merged] = &replicas;
+    let (mut version, mut merges) = (1, 0);
+    for step in 0..STEPS {
+        match rng.random_range(0..10) {
+            0 | 1 => {
+                previous = schema.clone();
+                alter(rng, &mut schema);
+            }
+            2 => {
+                let comparison = *[Comparison::Equal, Comparison::Less, Comparison::Greater].choose(rng).unwrap();
+                let values = vec![family_from(schema.columns[0].kind)[0].1[1].to_owned()];
+                let predicate =
+                    Predicate { conditions: vec![Condition { column: "k".to_owned(), comparison, values }] };
+                version += 1;
+                replicas
+                    .iter()
+                    .for_each(|replica| delete(&replica.store, (TABLET, version), &schema, predicate.clone()));
+            }
+            3..=5 => {
+                let done = merge::chosen_by(merged, TABLET, |segment, _| {
+                    let from = (0..segment.rowsets.len() - 1).choose(rng)?;
+                    Some(from..rng.random_range(from + 2..=segment.rowsets.len()))
+                });
+                merges += usize::from(done.unwrap());
+            }
+            _ => {
+                // A load that began before an ALTER TABLE can commit after it.
+                let written = if rng.random_bool(0.2) { &previous } else { &schema };
+                let batches = [batch(rng, written)];
+                version += 1;
+                replicas.iter().for_each(|replica| load(&replica.store, (TABLET, version), written, &batches));
+            }
+        }
+        assert_eq!(rows(merged, version, &schema), rows(plain, version, &schema), "seed {seed}, step {step}");
+    }
+    // Rewriting the files for a table without this history keeps the rows too.
+    let (tablet, twin) = (plain.store.tablet(TABLET).unwrap(), Schema { past: Past::default(), ..schema.clone() });
+    let mut meta = (*tablet.meta()).clone();
+    meta.schema = schema.clone();
+    tablet.replace(convert(&tablet.dir(), &meta, &twin, || Ok(())).unwrap());
+    assert_eq!(rows(plain, version, &twin), rows(merged, version, &schema), "seed {seed}, converted");
+    merges
+}
+
+#[test]
+fn rows_do_not_depend_on_which_rowsets_were_merged() {
+    let seeds = std::env::var("COFFER_TEST_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
+    assert!((0..seeds).map(check).sum::<usize>() as u64 > seeds);
+}

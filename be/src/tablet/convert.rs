@@ -1,0 +1,45 @@
+//! Rewrites a downloaded tablet for a table that has the same columns but a different column history.
+//!
+//! The new files hold every column, in its current type and under the name that the target table stores it by. The directory
+//! is still temporary, so after a crash the tablet is downloaded again.
+
+use crate::tablet::meta::{Rowset, TabletMeta};
+use crate::tablet::rows::ReadPlan;
+use crate::tablet::rowset::FileWriter;
+use crate::tablet::run::Origin;
+use coffer_stdx::{Result, fsx};
+use coffer_table::Schema;
+use std::path::Path;
+
+/// Replaces the files of `meta` in `dir` and returns the new meta, which the caller makes durable with them.
+/// `check_cancelled` is called for every batch. Blocking.
+pub(crate) fn convert(
+    dir: &Path,
+    meta: &TabletMeta,
+    target: &Schema,
+    check_cancelled: impl Fn() -> Result<()>,
+) -> Result<TabletMeta> {
+    let columns: Vec<usize> = (0..meta.schema.columns.len()).collect();
+    let plan = ReadPlan::new(Origin::Downloaded(dir.to_owned()), meta, (&columns, meta.schema.arrow()), None)?;
+    // The stages of a widened SUM can only be added up over the whole tablet.
+    let group = if meta.schema.has_widened_sums() { usize::MAX } else { 1 };
+    let mut rowsets = Vec::new();
+    for inputs in meta.rowsets.chunks(group) {
+        let mut batches = plan.clone().merge(inputs)?.peekable();
+        let mut files = Vec::new();
+        if batches.peek().is_some() {
+            let mut writer = FileWriter::create(dir, target)?;
+            for batch in batches {
+                check_cancelled()?;
+                writer.write(&batch?)?;
+            }
+            files.push(writer.finish()?);
+        }
+        for file in inputs.iter().flat_map(|rowset| &rowset.files) {
+            fsx::remove(&dir.join(&file.name))?;
+        }
+        let rows = files.iter().map(|file| file.rows).sum();
+        rowsets.push(Rowset { from: inputs[0].from, to: inputs[inputs.len() - 1].to, rows, files, emptied: false });
+    }
+    Ok(TabletMeta { schema: target.clone(), rowsets, ..meta.clone() })
+}
