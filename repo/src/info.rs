@@ -5,6 +5,7 @@ use crate::layout::PackPrefix;
 use crate::{FORMAT_VERSION, check_version};
 use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Largest `__repo_info`.
 pub const MAX_REPO_INFO_BYTES: u64 = 64 << 10;
@@ -33,6 +34,20 @@ pub struct RepositoryInfo {
 }
 
 impl RepositoryInfo {
+    /// Describes a new repository with the default settings.
+    pub(crate) fn new(name: &str, created_ms: u64) -> RepositoryInfo {
+        RepositoryInfo {
+            format: FORMAT_VERSION,
+            id: uuid::Uuid::new_v4().to_string(),
+            name: name.to_owned(),
+            created_ms,
+            pack_target_bytes: crate::plan::DEFAULT_TARGET_BYTES,
+            encryption: NOT_ENCRYPTED.to_owned(),
+            check: Checksum::of(b""),
+        }
+        .seal()
+    }
+
     /// The same with the right [`RepositoryInfo::check`]: the BLAKE3 of the six values as text, each followed by a line
     /// feed, in the order of the fields.
     pub fn seal(self) -> RepositoryInfo {
@@ -177,14 +192,38 @@ impl SnapshotInfo {
         check_json(self, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", self.label))
     }
 
-    pub(crate) fn encode(&self) -> Result<Vec<u8>> {
-        to_json_within(self, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", self.label))
+    pub(crate) fn encode(&self, repository_name: Option<&str>) -> Result<Vec<u8>> {
+        let stored = StoredInfo { info: self, repository_name: repository_name.map(str::to_owned) };
+        to_json_within(&stored, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", self.label))
     }
 
     /// Whether it was written by the job that draws its packs under `prefix`.
     pub fn belongs_to(&self, prefix: &PackPrefix) -> bool {
         self.pack_prefix == prefix.to_string()
     }
+}
+
+/// An info as it is stored.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredInfo<T> {
+    #[serde(flatten)]
+    pub(crate) info: T,
+    /// The repository's name in the cluster that made the backup. Older snapshots do not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) repository_name: Option<String>,
+}
+
+/// `__drop_`: what DROP SNAPSHOT needs to resume after a crash.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DropMarker {
+    pub(crate) format: u32,
+    pub(crate) label: String,
+    pub(crate) timestamp: String,
+    /// Prefixes of the jobs that wrote the snapshot: one, unless two clusters committed it at once.
+    pub(crate) pack_prefixes: Vec<String>,
+    /// Objects of the snapshot that reference no pack under these prefixes.
+    #[serde(default)]
+    pub(crate) objects: BTreeSet<String>,
 }
 
 /// The smallest thing that every JSON object here has: read first, so that a newer format is refused as such and not

@@ -16,7 +16,7 @@
 //! their own name, pack trailers and `__repo_info` against one inside.
 //!
 //! Modules, bottom to top: `checksum`, `layout` | `pack`, `plan`, `body` | `manifest`, `manifest_reader` |
-//! `meta`, `info` | `repository`, `snapshots`, `writer`, `cleanup`, `removal`.
+//! `meta`, `info`, `ownership` | `repository`, `snapshots`, `writer`, `survey`, `removal`, `cleanup`, `wipe`.
 
 pub mod body;
 pub mod checksum;
@@ -26,12 +26,15 @@ pub mod layout;
 pub mod manifest;
 pub mod manifest_reader;
 pub mod meta;
+mod ownership;
 pub mod pack;
 pub mod places;
 pub mod plan;
 mod removal;
 pub mod repository;
 pub mod snapshots;
+mod survey;
+mod wipe;
 mod writer;
 
 pub use body::{PackBody, PackFile};
@@ -54,6 +57,8 @@ pub const FORMAT_VERSION: u32 = 1;
 /// The version of the info and the meta of a snapshot with views, LIST partitions, tables of another model than
 /// DUPLICATE KEY, tables that had a DELETE or whose columns were changed. Others are written as [`FORMAT_VERSION`] says, so that older readers take them.
 pub const SNAPSHOT_VERSION: u32 = 2;
+/// The version of a snapshot with a widened SUM column, and the newest that this build reads.
+pub const NEWEST_SNAPSHOT_VERSION: u32 = 3;
 
 /// Refuse what a newer Coffer wrote; `newest` is what this one reads, `what` names the object.
 fn check_version(found: u32, newest: u32, what: &str) -> coffer_stdx::Result<()> {

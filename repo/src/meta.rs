@@ -4,7 +4,7 @@
 //! change the meaning of a restore needs a new format version. Ids are those of the cluster that made the backup.
 
 use crate::info::{check_json, to_json_within};
-use crate::{FORMAT_VERSION, SNAPSHOT_VERSION};
+use crate::{FORMAT_VERSION, NEWEST_SNAPSHOT_VERSION, SNAPSHOT_VERSION};
 use coffer_stdx::Result;
 use coffer_table::{Column, KeyRange, Schema};
 use serde::{Deserialize, Serialize};
@@ -113,10 +113,16 @@ fn is_zero(number: &u32) -> bool {
 /// The format version that the info and the meta of a snapshot with these tables need; of each its columns, which ALTER TABLE
 /// may have changed, and whether it had a DELETE.
 pub fn version_for<'a>(tables: impl IntoIterator<Item = (&'a Schema, bool)>) -> u32 {
-    let newer = |(schema, had_deletes): (&Schema, bool)| {
-        had_deletes || !schema.model.is_duplicate() || schema.past.is_in_files()
+    let needed = |(schema, had_deletes): (&Schema, bool)| {
+        if schema.has_widened_sums() {
+            NEWEST_SNAPSHOT_VERSION
+        } else if had_deletes || !schema.model.is_duplicate() || schema.past.is_in_files() {
+            SNAPSHOT_VERSION
+        } else {
+            FORMAT_VERSION
+        }
     };
-    if tables.into_iter().any(newer) { SNAPSHOT_VERSION } else { FORMAT_VERSION }
+    tables.into_iter().map(needed).max().unwrap_or(FORMAT_VERSION)
 }
 
 impl SnapshotMeta {

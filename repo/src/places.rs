@@ -1,10 +1,11 @@
 //! Which repositories lie at a location.
 
-use crate::layout::{check_name, repository_of};
+use crate::layout::{Layout, check_name, repository_of};
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, Result};
-use coffer_store::{Child, Store};
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::{Child, PutOptions, Store, from_bytes};
 use futures::TryStreamExt;
+use std::time::Duration;
 
 /// Entries of a location that are looked at: a location may hold much else, and then a name must be given.
 const MAX_ENTRIES: usize = 100_000;
@@ -31,11 +32,23 @@ pub async fn repositories_at(store: &dyn Store) -> Result<Vec<String>> {
     Ok(names)
 }
 
+/// Whether two stores reach the same folder of the repository `name`, however their locations are spelled. Writes a probe
+/// object through `writer` and looks for it through `reader`, so a copy of the repository counts as a different folder.
+pub async fn is_same_folder(writer: &dyn Store, reader: &dyn Store, name: &str, timeout: Duration) -> Result<bool> {
+    let path = Layout::new(name)?.probe(&uuid::Uuid::new_v4().simple().to_string());
+    writer.put(&path, from_bytes("probe"), PutOptions::default()).await.context(|| format!("write '{path}'"))?;
+    let seen = tokio::time::timeout(timeout, reader.stat(&path)).await;
+    writer.delete(&path, false).await.context(|| format!("delete '{path}'"))?;
+    match seen.map_err(|_| Error::timeout(format!("look for '{path}': no answer within {timeout:?}")))? {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        seen => seen.map(|_| true),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use coffer_store::memory::MemoryStore;
-    use coffer_store::{PutOptions, from_bytes};
 
     #[tokio::test]
     async fn folders_of_repositories_are_told_from_others() {

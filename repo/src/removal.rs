@@ -8,21 +8,19 @@
 //! info or its manifests name stay, and when one that might be restored cannot be read, nothing is removed at all. What
 //! somebody else removes at the same time is taken for removed.
 //!
-//! Another cluster may be backing up under the same label and second. Its parts name its own packs and its meta their prefix: they
-//! are left to it.
+//! Another cluster may use the same label and second; [`crate::ownership`] decides which objects are the snapshot's.
 
+use crate::FORMAT_VERSION;
 use crate::checksum::Checksum;
-use crate::info::{SnapshotInfo, parse_json, to_json_within};
+use crate::info::{DropMarker, SnapshotInfo, to_json_within};
 use crate::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
-use crate::meta::{MAX_META_BYTES, SnapshotMeta};
+use crate::ownership::{self, Owned, Owner, Surveyed};
 use crate::repository::Repository;
-use crate::{FORMAT_VERSION, SNAPSHOT_VERSION};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{PutOptions, from_bytes, read_all};
 use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use serde::{Deserialize, Serialize};
+use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What an unfinished job left may be dropped after so long: no job runs that long.
@@ -39,26 +37,14 @@ pub struct Removed {
     pub shared_packs: usize,
 }
 
-/// `__drop_`: what must be known to go on after a crash.
-#[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct Note {
-    format: u32,
-    label: String,
-    timestamp: String,
-    /// Of the jobs that wrote the snapshot; one, unless two clusters were at it.
-    pack_prefixes: Vec<String>,
-    /// Objects of the snapshot that name no pack below these.
-    #[serde(default)]
-    objects: BTreeSet<String>,
-}
-
 /// What is to be removed.
 #[derive(Debug, Default)]
 struct Plan {
     /// Objects in the folder of the label, the note apart.
     infos: Vec<SnapshotObject>,
     others: Vec<SnapshotObject>,
-    note: Option<SnapshotObject>,
+    /// Drop markers of earlier attempts.
+    markers: Vec<SnapshotObject>,
     /// Names of `others` that only the info or the note shows to belong to the snapshot.
     named: BTreeSet<String>,
     /// Jobs whose packs all belong to the snapshot.
@@ -67,6 +53,26 @@ struct Plan {
     foreign: BTreeSet<PackId>,
     /// Packs that stay.
     shared: BTreeSet<PackId>,
+}
+
+impl Plan {
+    fn of(owned: Owned<'_>) -> Plan {
+        let mut plan = Plan { own: owned.jobs, ..Plan::default() };
+        for Surveyed { object, evidence, .. } in owned.objects {
+            match object.kind {
+                ObjectKind::Info => plan.infos.push(object.clone()),
+                ObjectKind::Drop => plan.markers.push(object.clone()),
+                ObjectKind::Manifest(_) | ObjectKind::Meta => {
+                    if !evidence.packs.iter().any(|pack| plan.own.contains(&pack.prefix())) {
+                        plan.named.insert(object.name());
+                    }
+                    plan.foreign.extend(evidence.packs.iter().filter(|pack| !plan.own.contains(&pack.prefix())));
+                    plan.others.push(object.clone());
+                }
+            }
+        }
+        plan
+    }
 }
 
 impl Repository {
@@ -78,103 +84,23 @@ impl Repository {
         now_ms: u64,
         in_use: &(dyn Fn() -> Result<()> + Send + Sync),
     ) -> Result<Removed> {
-        let mut plan = self.plan_removal(snapshot, now_ms).await?;
+        let folder = self.survey(snapshot).await?;
+        let expired =
+            snapshot.timestamp() < crate::layout::timestamp_text(now_ms.saturating_sub(ABANDONED_MS)).as_str();
+        check_droppable(snapshot, &folder, expired)?;
+        let mut plan = Plan::of(ownership::decide(&folder, Owner::Snapshot { expired }));
         self.find_shared(snapshot, &mut plan).await?;
-        let note = self.write_note(snapshot, &plan).await?;
-        self.remove_infos(snapshot, &plan, &note, in_use).await?;
+        let marker = self.write_marker(snapshot, &plan).await?;
+        self.remove_infos(snapshot, &plan, marker.as_ref(), in_use).await?;
         self.remove_packs(&plan).await?;
-        let parts = plan.others.iter().map(|object| self.layout.snapshot_object(snapshot.label(), &object.name()));
-        self.delete_all(parts.collect()).await?;
-        self.delete_all(vec![self.layout.snapshot_object(snapshot.label(), &note.name())]).await?;
+        plan.markers.extend(marker);
+        for objects in [&plan.others, &plan.markers] {
+            let paths = objects.iter().map(|object| self.layout.snapshot_object(snapshot.label(), &object.name()));
+            self.delete_all(paths.collect()).await?;
+        }
         // What is not mounted looks removed.
         self.check_there().await?;
         Ok(Removed { shared_packs: plan.shared.len() })
-    }
-
-    async fn plan_removal(&self, snapshot: &SnapshotId, now_ms: u64) -> Result<Plan> {
-        let mut plan = Plan::default();
-        for (object, _) in self.folder(snapshot.label()).await? {
-            if object.timestamp != snapshot.timestamp() {
-                continue;
-            }
-            match object.kind {
-                ObjectKind::Info => plan.infos.push(object),
-                ObjectKind::Drop => plan.note = Some(object),
-                ObjectKind::Manifest(_) | ObjectKind::Meta => plan.others.push(object),
-            }
-        }
-        check_droppable(snapshot, &plan, now_ms)?;
-        for object in &plan.infos {
-            match self.read_info_object(snapshot, object).await {
-                Ok(info) => {
-                    plan.own.insert(info.pack_prefix.parse()?);
-                    plan.named.extend(info.manifests.into_iter().map(|part| part.name).chain([info.meta.name]));
-                }
-                // A damaged info cannot be restored, but it can be dropped: its parts say which packs it had.
-                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        if let Some(object) = &plan.note {
-            let path = self.layout.snapshot_object(snapshot.label(), &object.name());
-            match read_all(&*self.store, &path, MAX_NOTE_BYTES).await {
-                Ok(bytes) => {
-                    let note: Note = parse_json(&bytes, &path, FORMAT_VERSION)?;
-                    plan.named.extend(note.objects);
-                    for prefix in &note.pack_prefixes {
-                        plan.own.insert(prefix.parse()?);
-                    }
-                }
-                Err(error) if error.kind() == ErrorKind::NotFound => plan.note = None,
-                Err(error) => return Err(error).context(|| format!("read '{path}'")),
-            }
-        }
-        self.find_own(snapshot, &mut plan).await?;
-        Ok(plan)
-    }
-
-    /// Leave parts and metas of other jobs out of the plan, and add the packs that the rest names.
-    async fn find_own(&self, snapshot: &SnapshotId, plan: &mut Plan) -> Result<()> {
-        // The info was damaged, or never written.
-        let takes_all = plan.own.is_empty();
-        for object in std::mem::take(&mut plan.others) {
-            let name = object.name();
-            let is_named = plan.named.remove(&name) || takes_all;
-            let told = match is_part(&object) {
-                true => self.packs_of_part(snapshot, &name, None).await.map(|packs| (packs, is_named)),
-                false if is_named => Ok((BTreeSet::new(), true)),
-                false => self.is_meta_of(snapshot, &name, &plan.own).await.map(|is_own| (BTreeSet::new(), is_own)),
-            };
-            let (packs, is_own) = match told {
-                // What a damaged part named is found below the prefix of its job.
-                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
-                    (BTreeSet::new(), true)
-                }
-                told => told?,
-            };
-            if takes_all {
-                plan.own.extend(packs.iter().map(PackId::prefix));
-            }
-            let (own, foreign): (Vec<PackId>, _) =
-                packs.into_iter().partition(|pack| plan.own.contains(&pack.prefix()));
-            if own.is_empty() {
-                if !is_own {
-                    continue;
-                }
-                plan.named.insert(name);
-            }
-            plan.foreign.extend(foreign);
-            plan.others.push(object);
-        }
-        Ok(())
-    }
-
-    /// Whether a meta is of one of these jobs, or does not say of which.
-    async fn is_meta_of(&self, snapshot: &SnapshotId, name: &str, jobs: &BTreeSet<PackPrefix>) -> Result<bool> {
-        let path = self.layout.snapshot_object(snapshot.label(), name);
-        let bytes = read_all(&*self.store, &path, MAX_META_BYTES).await.context(|| format!("read '{path}'"))?;
-        let meta: SnapshotMeta = parse_json(&bytes, &path, SNAPSHOT_VERSION)?;
-        Ok(meta.pack_prefix.parse().ok().is_none_or(|prefix| jobs.contains(&prefix)))
     }
 
     /// What other snapshots name of the packs in question.
@@ -184,7 +110,8 @@ impl Repository {
         if prefixes.is_empty() {
             return Ok(());
         }
-        let others = self.infos_but(snapshot).await?;
+        let mut others = self.all_infos().await?;
+        others.retain(|(id, object)| id != snapshot || !plan.infos.contains(object));
         let mut reads: Vec<BoxFuture<'_, Result<Vec<PackId>>>> = Vec::with_capacity(others.len());
         for (id, object) in &others {
             reads.push(Box::pin(self.shared_with(id, object, &prefixes)));
@@ -194,23 +121,6 @@ impl Repository {
             plan.shared.extend(shared);
         }
         Ok(())
-    }
-
-    /// Every info of the repository but those of `snapshot`. One listing for each label, none of packs.
-    async fn infos_but(&self, snapshot: &SnapshotId) -> Result<Vec<(SnapshotId, SnapshotObject)>> {
-        let repository = self.clone();
-        let of_label = move |label: String| {
-            let repository = repository.clone();
-            async move {
-                let objects = repository.folder(&label).await?.into_iter().map(|(object, _)| object);
-                let infos = objects.filter(|object| object.kind == ObjectKind::Info);
-                infos.map(|object| Ok((SnapshotId::new(&label, &object.timestamp)?, object))).collect()
-            }
-            .boxed()
-        };
-        let mut found = self.gather(self.labels().await?.into_iter().map(of_label)).await?;
-        found.retain(|(id, _)| id != snapshot);
-        Ok(found)
     }
 
     /// The packs below `prefixes` that the manifests of a snapshot name.
@@ -236,8 +146,8 @@ impl Repository {
         };
         let mut shared = BTreeSet::new();
         for part in &parts {
-            match self.packs_of_part(id, part, Some(prefixes)).await {
-                Ok(found) => shared.extend(found),
+            match self.evidence_of_part(id, part).await {
+                Ok(found) => shared.extend(found.packs.into_iter().filter(|pack| prefixes.contains(&pack.prefix()))),
                 Err(error) if error.kind() == ErrorKind::Corrupt && !is_whole => {}
                 // It is being dropped, when its info is gone as well.
                 Err(error) if error.kind() == ErrorKind::NotFound && !self.has(id, object).await? => {
@@ -259,30 +169,12 @@ impl Repository {
         }
     }
 
-    async fn packs_of_part(
-        &self,
-        snapshot: &SnapshotId,
-        name: &str,
-        below: Option<&BTreeSet<PackPrefix>>,
-    ) -> Result<BTreeSet<PackId>> {
-        let mut reader = self.manifest(snapshot, name).await?;
-        let mut packs = BTreeSet::new();
-        while let Some(tablet) = reader.next().await? {
-            for file in tablet.files() {
-                let pack = file.pack_id()?;
-                if below.is_none_or(|prefixes| prefixes.contains(&pack.prefix())) {
-                    packs.insert(pack);
-                }
-            }
+    /// Returns the marker if it is new. None is needed when only the info is deleted.
+    async fn write_marker(&self, snapshot: &SnapshotId, plan: &Plan) -> Result<Option<SnapshotObject>> {
+        if plan.own.is_empty() && plan.others.is_empty() {
+            return Ok(None);
         }
-        Ok(packs)
-    }
-
-    async fn write_note(&self, snapshot: &SnapshotId, plan: &Plan) -> Result<SnapshotObject> {
-        if let Some(note) = &plan.note {
-            return Ok(note.clone());
-        }
-        let note = Note {
+        let note = DropMarker {
             format: FORMAT_VERSION,
             label: snapshot.label().to_owned(),
             timestamp: snapshot.timestamp().to_owned(),
@@ -295,14 +187,14 @@ impl Repository {
         let path = self.layout.snapshot_object(snapshot.label(), &object.name());
         let put = self.store.put(&path, from_bytes(bytes), PutOptions::default()).await;
         put.context(|| format!("write '{path}'"))?;
-        Ok(object)
+        Ok(Some(object).filter(|object| !plan.markers.contains(object)))
     }
 
     async fn remove_infos(
         &self,
         snapshot: &SnapshotId,
         plan: &Plan,
-        note: &SnapshotObject,
+        marker: Option<&SnapshotObject>,
         in_use: &(dyn Fn() -> Result<()> + Send + Sync),
     ) -> Result<()> {
         let path = |object: &SnapshotObject| self.layout.snapshot_object(snapshot.label(), &object.name());
@@ -321,7 +213,7 @@ impl Repository {
             let put = self.store.put(&path, from_bytes(bytes), PutOptions::default()).await;
             put.context(|| format!("put '{path}' back"))?;
         }
-        self.delete_all(vec![path(note)]).await?;
+        self.delete_all(Vec::from_iter(marker.map(path))).await?;
         Err(refusal)
     }
 
@@ -349,7 +241,7 @@ impl Repository {
         self.delete_all(foreign.map(|pack| self.layout.pack(pack)).collect()).await
     }
 
-    async fn delete_all(&self, paths: Vec<String>) -> Result<()> {
+    pub(crate) async fn delete_all(&self, paths: Vec<String>) -> Result<()> {
         let mut deletes: Vec<BoxFuture<'_, Result<()>>> = Vec::with_capacity(paths.len());
         for path in paths {
             deletes.push(Box::pin(async move {
@@ -365,15 +257,11 @@ fn is_part(object: &SnapshotObject) -> bool {
 }
 
 /// Without info or note it may be a backup that another cluster is taking just now.
-fn check_droppable(snapshot: &SnapshotId, plan: &Plan, now_ms: u64) -> Result<()> {
-    if !plan.infos.is_empty() || plan.note.is_some() {
-        return Ok(());
-    }
-    if plan.others.is_empty() {
+fn check_droppable(snapshot: &SnapshotId, folder: &[Surveyed], expired: bool) -> Result<()> {
+    if folder.is_empty() {
         return Err(Error::not_found(format!("snapshot {snapshot} does not exist")));
     }
-    let long_ago = crate::layout::timestamp_text(now_ms.saturating_sub(ABANDONED_MS));
-    if snapshot.timestamp() < long_ago.as_str() {
+    if expired || folder.iter().any(Surveyed::is_root) {
         return Ok(());
     }
     Err(Error::conflict(format!(

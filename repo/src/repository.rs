@@ -3,14 +3,14 @@
 //! Creating: probe (write, read back, delete a small object), then put `__repo_info` under the condition that there is
 //! none. Who loses that race, and who finds one from before, attaches to it. A crash between the two leaves at most the
 //! probe object, which nobody reads.
+//!
+//! `__repo_info` is the oldest object, so a bucket lifecycle rule expires or archives it first. It holds only default settings,
+//! so a folder with a complete snapshot opens without it. A bare mount point has neither.
 
-use crate::FORMAT_VERSION;
-use crate::checksum::Checksum;
-use crate::info::{MAX_REPO_INFO_BYTES, NOT_ENCRYPTED, RepositoryInfo, to_json_within};
-use crate::layout::{Layout, PackId, SnapshotId};
+use crate::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
+use crate::layout::{Layout, ObjectKind, PackId, SnapshotId};
 use crate::manifest_reader::ManifestReader;
 use crate::pack::{self, BlobEntry};
-use crate::plan::DEFAULT_TARGET_BYTES;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{ByteStream, PutOptions, Store, from_bytes, read_all};
@@ -32,6 +32,8 @@ pub struct Repository {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) layout: Layout,
     info: RepositoryInfo,
+    /// Whether `__repo_info` exists.
+    info_is_stored: bool,
 }
 
 impl Repository {
@@ -40,23 +42,12 @@ impl Repository {
     pub async fn create(store: Arc<dyn Store>, name: &str, now_ms: u64) -> Result<(Repository, Opened)> {
         let layout = Layout::new(name)?;
         probe(&*store, &layout).await.context(|| format!("repository '{name}' cannot use its location"))?;
-        if let Some(info) = find(&*store, &layout, name).await? {
-            return Ok((Repository { store, layout, info }, Opened::Attached));
-        }
-        let info = RepositoryInfo {
-            format: FORMAT_VERSION,
-            id: uuid::Uuid::new_v4().to_string(),
-            name: name.to_owned(),
-            created_ms: now_ms,
-            pack_target_bytes: DEFAULT_TARGET_BYTES,
-            encryption: NOT_ENCRYPTED.to_owned(),
-            check: Checksum::of(b""),
-        }
-        .seal();
-        let options = PutOptions { create_new: true, length_hint: None };
-        let bytes = to_json_within(&info, MAX_REPO_INFO_BYTES, "the description of the repository")?;
-        match store.put(&layout.repo_info(), from_bytes(bytes), options).await {
-            Ok(_) => Ok((Repository { store, layout, info }, Opened::Created)),
+        let (repository, opened) = match Repository::find(&store, name).await? {
+            Some(found) => (found, Opened::Attached),
+            None => (Repository::with_defaults(Arc::clone(&store), name, now_ms)?, Opened::Created),
+        };
+        match repository.store_info().await {
+            Ok(()) => Ok((Repository { info_is_stored: true, ..repository }, opened)),
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 Repository::open(store, name).await.map(|repository| (repository, Opened::Attached))
             }
@@ -67,17 +58,47 @@ impl Repository {
     /// Attach to the repository `name`, which must exist. Reads one small object.
     pub async fn open(store: Arc<dyn Store>, name: &str) -> Result<Repository> {
         let layout = Layout::new(name)?;
-        let (mut found, mut tried) = (find(&*store, &layout, name).await?, 1);
+        let (mut found, mut tried) = (Repository::find(&store, name).await?, 1);
         while found.is_none() && store.take_other_way(tried) {
-            (found, tried) = (find(&*store, &layout, name).await?, tried + 1);
+            (found, tried) = (Repository::find(&store, name).await?, tried + 1);
         }
-        match found {
-            Some(info) => Ok(Repository { store, layout, info }),
-            None => Err(Error::not_found(format!(
-                "repository '{name}' is not at its location: '{}' does not exist; check location and name",
+        found.ok_or_else(|| {
+            Error::not_found(format!(
+                "repository '{name}' is not at its location: '{}' does not exist; check location and name. If a bucket \
+                 lifecycle rule expired it, remove the rule, then DROP REPOSITORY and CREATE REPOSITORY again, which deletes \
+                 no data",
                 layout.repo_info()
-            ))),
+            ))
+        })
+    }
+
+    /// A handle that assumes the default settings and has not looked at the store.
+    pub(crate) fn with_defaults(store: Arc<dyn Store>, name: &str, created_ms: u64) -> Result<Repository> {
+        let info = RepositoryInfo::new(name, created_ms);
+        Ok(Repository { store, layout: Layout::new(name)?, info, info_is_stored: false })
+    }
+
+    async fn find(store: &Arc<dyn Store>, name: &str) -> Result<Option<Repository>> {
+        let repository = Repository::with_defaults(Arc::clone(store), name, 0)?;
+        if let Some(info) = read_info(&**store, &repository.layout, name).await? {
+            return Ok(Some(Repository { info, info_is_stored: true, ..repository }));
         }
+        for label in repository.labels().await? {
+            if repository.folder(&label).await?.iter().any(|(object, _)| object.kind == ObjectKind::Info) {
+                return Ok(Some(repository));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Writes `__repo_info` if the repository was opened without it. `AlreadyExists` when another writer was first.
+    pub async fn store_info(&self) -> Result<()> {
+        if self.info_is_stored {
+            return Ok(());
+        }
+        let options = PutOptions { create_new: true, length_hint: None };
+        let bytes = to_json_within(&self.info, MAX_REPO_INFO_BYTES, "the description of the repository")?;
+        self.store.put(&self.layout.repo_info(), from_bytes(bytes), options).await.map(drop)
     }
 
     /// [`Repository::open`] for a job, which saw it there when it began: one that is not found is `Unavailable`, as its file
@@ -151,11 +172,15 @@ impl Repository {
 }
 
 /// The repository information, or `None` when there is no repository.
-async fn find(store: &dyn Store, layout: &Layout, name: &str) -> Result<Option<RepositoryInfo>> {
+async fn read_info(store: &dyn Store, layout: &Layout, name: &str) -> Result<Option<RepositoryInfo>> {
     let path = layout.repo_info();
     let bytes = match read_all(store, &path, MAX_REPO_INFO_BYTES).await {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        // An archived object exists but refuses reads.
+        Err(error) if error.kind() == ErrorKind::Invalid && store.stat(&path).await.is_ok() => {
+            return Ok(Some(RepositoryInfo::new(name, 0)));
+        }
         Err(error) => return Err(error).context(|| format!("read '{path}' of repository '{name}'")),
     };
     let info = RepositoryInfo::parse(&bytes, &path)?;

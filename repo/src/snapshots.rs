@@ -1,6 +1,6 @@
 //! Which snapshots a repository has, and reading what describes one.
 
-use crate::SNAPSHOT_VERSION;
+use crate::NEWEST_SNAPSHOT_VERSION;
 use crate::checksum::Checksum;
 use crate::info::{MAX_INFO_BYTES, SnapshotInfo, parse_json};
 use crate::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label, checksum_in};
@@ -100,6 +100,21 @@ impl Repository {
         Ok(together)
     }
 
+    /// Every info of the repository. One listing for each label, none of packs.
+    pub(crate) async fn all_infos(&self) -> Result<Vec<(SnapshotId, SnapshotObject)>> {
+        let repository = self.clone();
+        let of_label = move |label: String| {
+            let repository = repository.clone();
+            async move {
+                let objects = repository.folder(&label).await?.into_iter().map(|(object, _)| object);
+                let infos = objects.filter(|object| object.kind == ObjectKind::Info);
+                infos.map(|object| Ok((SnapshotId::new(&label, &object.timestamp)?, object))).collect()
+            }
+            .boxed()
+        };
+        self.gather(self.labels().await?.into_iter().map(of_label)).await
+    }
+
     async fn inspect_label(&self, label: &str) -> Result<Vec<Inspected>> {
         check_label(label)?;
         let mut found = Vec::new();
@@ -192,7 +207,7 @@ impl Repository {
         let object = checksum_in(name, "the meta of a snapshot")?;
         check_label(&info.label)?;
         let (path, bytes) = self.read_object(&info.label, &object, MAX_META_BYTES).await?;
-        parse_json(&bytes, &path, SNAPSHOT_VERSION)
+        parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)
     }
 
     pub(crate) async fn read_info_object(
@@ -201,7 +216,7 @@ impl Repository {
         object: &SnapshotObject,
     ) -> Result<SnapshotInfo> {
         let (path, bytes) = self.read_object(snapshot.label(), object, MAX_INFO_BYTES).await?;
-        let info: SnapshotInfo = parse_json(&bytes, &path, SNAPSHOT_VERSION)?;
+        let info: SnapshotInfo = parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)?;
         if info.label != snapshot.label() || info.timestamp != object.timestamp {
             let text = format!("'{path}' describes snapshot '{}' of {}: it was moved", info.label, info.timestamp);
             return Err(Error::corrupt(text));
@@ -210,7 +225,12 @@ impl Repository {
     }
 
     /// The content of an object, checked against the BLAKE3 in its name.
-    async fn read_object(&self, label: &str, object: &SnapshotObject, limit: u64) -> Result<(String, Bytes)> {
+    pub(crate) async fn read_object(
+        &self,
+        label: &str,
+        object: &SnapshotObject,
+        limit: u64,
+    ) -> Result<(String, Bytes)> {
         let path = self.layout.snapshot_object(label, &object.name());
         let bytes = read_all(&*self.store, &path, limit).await.context(|| format!("read '{path}'"))?;
         if Checksum::of(&bytes) != object.checksum {

@@ -76,8 +76,13 @@ impl Repository {
     /// when it sees another. As everybody writes before looking, at most one stays. The same look shows what was
     /// unmounted or removed meanwhile. Both are `Unavailable`: the next try tells whether it is for good.
     pub async fn write_info(&self, info: &SnapshotInfo) -> Result<String> {
+        self.write_info_as(info, None).await
+    }
+
+    /// Like [`Repository::write_info`], and records the name that the writing cluster uses for the repository.
+    pub async fn write_info_as(&self, info: &SnapshotInfo, repository_name: Option<&str>) -> Result<String> {
         let snapshot = SnapshotId::new(&info.label, &info.timestamp)?;
-        let bytes = info.encode()?;
+        let bytes = info.encode(repository_name)?;
         let object = object(&snapshot, ObjectKind::Info, &bytes);
         let before = self.folder(&info.label).await?;
         let committed = self.committed(&snapshot, info, &before).await?;

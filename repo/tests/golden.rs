@@ -30,8 +30,9 @@ fn store(dir: PathBuf) -> Arc<dyn Store> {
 }
 
 /// What needs version 2: a view, a LIST, other models than DUPLICATE KEY, columns that were changed, DELETEs.
-fn second() -> (SnapshotMeta, Vec<DeleteRecord>) {
-    let mut meta = SnapshotMeta { format: 2, ..sample::meta() };
+/// Version 3 adds a widened SUM column.
+fn content(version: u32) -> (SnapshotMeta, Vec<DeleteRecord>) {
+    let mut meta = SnapshotMeta { format: version, ..sample::meta() };
     let orders = &mut meta.tables[0];
     (orders.schema.model, orders.had_deletes, orders.buckets) = (Model::Unique, true, 4);
     orders.schema.rename_column(2, "remark");
@@ -69,6 +70,11 @@ fn second() -> (SnapshotMeta, Vec<DeleteRecord>) {
             partition(31, "rest", vec![text("lima"), vec![ListValue::Null]]),
         ],
     });
+    if version >= 3 {
+        let regions = &mut meta.tables[1].schema;
+        regions.widen_column(1, ColumnType::LargeInt).unwrap();
+        regions.past.changes = 1;
+    }
     meta.views.push(ViewMeta {
         id: 12,
         name: "ranked".to_owned(),
@@ -91,10 +97,10 @@ async fn write(version: u32, store: Arc<dyn Store>) {
     let info = if version == 1 {
         sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await
     } else {
-        let (meta, deletes) = second();
+        let (meta, deletes) = content(version);
         sample::write_with(&repository, dir.path(), sample::pack_id(), (&meta, &deletes)).await
     };
-    repository.write_info(&info).await.unwrap();
+    repository.write_info_as(&info, (version >= 3).then_some("nightly")).await.unwrap();
 }
 
 async fn is_still_read(version: u32) {
@@ -103,7 +109,7 @@ async fn is_still_read(version: u32) {
     if version == 1 {
         sample::check(&repository).await.unwrap();
     } else {
-        let (meta, deletes) = second();
+        let (meta, deletes) = content(version);
         sample::check_with(&repository, (&meta, &deletes)).await.unwrap();
     }
 }
@@ -140,6 +146,12 @@ async fn version_2_is_still_written() {
     is_still_written(2).await;
 }
 
+#[tokio::test]
+async fn version_3_is_still_read_and_written() {
+    is_still_read(3).await;
+    is_still_written(3).await;
+}
+
 async fn names(store: &dyn Store) -> Vec<String> {
     store.list("").await.unwrap().map_ok(|object| object.path).try_collect().await.unwrap()
 }
@@ -147,7 +159,7 @@ async fn names(store: &dyn Store) -> Vec<String> {
 #[tokio::test]
 #[ignore = "writes the golden files"]
 async fn write_golden_files() {
-    for version in [1, 2] {
+    for version in [1, 2, 3] {
         // What is kept is never written over: remove it first.
         if !golden(version).exists() {
             std::fs::create_dir_all(golden(version)).unwrap();

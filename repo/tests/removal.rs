@@ -259,3 +259,91 @@ async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
         sample::check_with(&repository, (&meta, &[])).await.unwrap();
     }
 }
+
+/// Writes all but the info of a job with its own pack prefix.
+async fn upload(repository: &Repository) -> (SnapshotInfo, SnapshotMeta) {
+    let dir = tempfile::tempdir().unwrap();
+    let pack = PackId::random(PackPrefix::random(), 0);
+    let meta = SnapshotMeta { pack_prefix: pack.prefix().to_string(), ..sample::meta() };
+    (sample::write_with(repository, dir.path(), pack, (&meta, &[])).await, meta)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Damage {
+    Intact,
+    FlippedBit,
+    Overwritten,
+}
+
+async fn damage(store: &dyn Store, path: &str, how: Damage) {
+    let mut bytes = coffer_store::read_all(store, path, 1 << 20).await.unwrap().to_vec();
+    match how {
+        Damage::Intact => return,
+        Damage::FlippedBit => bytes[20] ^= 1,
+        Damage::Overwritten => bytes = b"damaged".to_vec(),
+    }
+    store.put(path, from_bytes(bytes), PutOptions::default()).await.unwrap();
+}
+
+#[tokio::test]
+async fn no_damage_makes_a_drop_or_a_cleanup_delete_another_jobs_objects() {
+    const ALL: [Damage; 3] = [Damage::Intact, Damage::FlippedBit, Damage::Overwritten];
+    for case in 0..3 * 3 * 3 * 2 * 2 {
+        let damages = [ALL[case % 3], ALL[case / 3 % 3], ALL[case / 9 % 3]];
+        let (still_uploading, cleanup) = (case / 27 % 2 == 1, case / 54 == 1);
+        let (store, repository) = empty().await;
+        let path = |name: &str| repository.layout().snapshot_object(sample::id().label(), name);
+        let (theirs, _) = upload(&repository).await;
+        if still_uploading {
+            store.delete(&path(&theirs.meta.name), false).await.unwrap();
+        }
+        let before = paths(&*store).await;
+        let (ours, meta) = upload(&repository).await;
+        let info = repository.write_info(&ours).await.unwrap();
+        for (name, how) in [&info, &ours.meta.name, &ours.manifests[0].name].into_iter().zip(damages) {
+            damage(&*store, &path(name), how).await;
+        }
+        if cleanup {
+            repository.delete_leftovers(&sample::id(), &ours.pack_prefix.parse().unwrap(), &meta).await.unwrap();
+        } else {
+            repository.remove_snapshot(&sample::id(), ours.backup_time_ms, &|| Ok(())).await.unwrap();
+            assert!(!repository.label_exists(sample::id().label()).await.unwrap(), "case {case}");
+        }
+        let after = paths(&*store).await;
+        assert!(before.iter().all(|path| after.contains(path)), "case {case}: {damages:?}");
+        if matches!(damages, [Damage::Intact, ..] | [Damage::FlippedBit, Damage::Intact, _]) {
+            assert_eq!(after, before, "case {case}: {damages:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_resumed_drop_spares_a_backup_committed_in_between() {
+    let (store, repository) = empty().await;
+    repository.write_info(&upload(&repository).await.0).await.unwrap();
+    let dying =
+        Faulty::new(Arc::clone(&store), |call| call.path.contains("/packs").then(|| Error::unavailable("killed")));
+    remove(&Repository::open(Arc::new(dying), "r").await.unwrap(), &sample::id()).await.unwrap_err();
+    let (theirs, meta) = upload(&repository).await;
+    repository.write_info(&theirs).await.unwrap();
+    remove(&repository, &sample::id()).await.unwrap();
+    sample::check_with(&repository, (&meta, &[])).await.unwrap();
+    assert_eq!(paths(&*store).await.len(), 5);
+}
+
+#[tokio::test]
+async fn wipe_refuses_backups_of_another_or_an_unreadable_name() {
+    for (made_under, how, wiped) in [
+        (Some("r"), Damage::Intact, true),
+        (None, Damage::Intact, true),
+        (Some("keep"), Damage::Intact, false),
+        (Some("keep"), Damage::Overwritten, false),
+    ] {
+        let (store, repository) = empty().await;
+        let info = repository.write_info_as(&upload(&repository).await.0, made_under).await.unwrap();
+        damage(&*store, &repository.layout().snapshot_object(sample::id().label(), &info), how).await;
+        let before = paths(&*store).await;
+        assert_eq!(Repository::wipe(Arc::clone(&store), "r", "r").await.is_ok(), wiped);
+        assert_eq!(paths(&*store).await, if wiped { Vec::new() } else { before });
+    }
+}

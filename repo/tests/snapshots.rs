@@ -300,11 +300,11 @@ async fn strange_objects_are_passed_over() {
 async fn a_snapshot_of_a_newer_format_is_refused_by_its_version() {
     let (store, repository) = repository().await;
     let dir = tempfile::tempdir().unwrap();
-    let newer = SnapshotMeta { format: 3, ..sample::meta() };
+    let newer = SnapshotMeta { format: 4, ..sample::meta() };
     let info = sample::write_with(&repository, dir.path(), sample::pack_id(), (&newer, &[])).await;
     let refused = |error: Error| {
         assert_eq!(error.kind(), ErrorKind::NotSupported, "{error}");
-        assert!(error.message().contains("has repository format version 3"), "{error}");
+        assert!(error.message().contains("has repository format version 4"), "{error}");
     };
     // First an info that can be read, of a meta that cannot.
     let readable = SnapshotInfo { format: 2, ..info.clone() };
@@ -314,4 +314,19 @@ async fn a_snapshot_of_a_newer_format_is_refused_by_its_version() {
     store.delete(&format!("__coffer_repository_r/__ss_nightly-1/{name}"), false).await.unwrap();
     repository.write_info(&info).await.unwrap();
     refused(repository.read_info(&sample::id()).await.unwrap_err());
+}
+
+#[tokio::test]
+async fn an_archived_repo_info_does_not_disable_the_repository() {
+    let store: Arc<dyn Store> = Arc::new(MemoryStore::new());
+    Repository::create(Arc::clone(&store), "r", 1).await.unwrap();
+    let archived = Faulty::new(store, |call| {
+        (call.operation == "get" && call.path.ends_with("__repo_info"))
+            .then(|| Error::invalid("the object is archived"))
+    });
+    let repository = Repository::open(Arc::new(archived), "r").await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let info = sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
+    repository.write_info(&info).await.unwrap();
+    sample::check(&repository).await.unwrap();
 }

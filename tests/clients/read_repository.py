@@ -96,7 +96,7 @@ def open_repository(root):
 def read_info(path):
     with reading(path.name):
         info = json.loads(read_object(path))
-        check_version(info["format"], 2)
+        check_version(info["format"], 3)
         time = datetime.fromtimestamp(info["backup_time_ms"] // 1000, timezone.utc)
         expect(f"__ss_{info['label']}" == path.parent.name, "is that of another label")
         expect(INFO.fullmatch(path.name)[1] == info["timestamp"] == f"{time:%Y-%m-%d-%H-%M-%S}", "is of another time")
@@ -106,7 +106,7 @@ def read_info(path):
 def read_meta(folder, name, size):
     with reading(name):
         meta = json.loads(read_object(folder / name, size))
-        check_version(meta["format"], 2)
+        check_version(meta["format"], 3)
     return meta
 
 
@@ -289,7 +289,22 @@ def read_rows(data, file, schema):
             text = change["added"].get("value")
             value = pa.scalar(None, kind) if text is None else read_value(text, column)
             rows[column["name"]] = pa.repeat(value, len(stored))
+    for column, kinds in widened_sums(schema):
+        source = lower(past[lower(column["name"])].get("stored", column["name"]))
+        found = stored[source].type if source in stored.column_names else kinds[0]
+        rows[f"\0{column['name']}"] = pa.repeat(sum(width(kind) < width(found) for kind in kinds[:-1]), len(stored))
     return pa.table(rows)
+
+
+def width(kind: pa.DataType) -> tuple[int, int]:
+    return kind.bit_width, getattr(kind, "precision", 0)
+
+
+def widened_sums(schema: dict) -> list[tuple[dict, list[pa.DataType]]]:
+    """Each widened SUM column with the types of its stages. `read_rows` appends a column of stage numbers for each."""
+    past = schema.get("past", {}).get("columns", {})
+    return [(column, [kind_of({"kind": kind})[2] for kind in earlier + [column["kind"]]])
+            for column in schema["columns"] if (earlier := past.get(lower(column["name"]), {}).get("summed_as"))]
 
 
 def holds(condition, rows, columns):
@@ -308,7 +323,7 @@ def holds(condition, rows, columns):
     return found.fill_null(False)
 
 
-def merge(rows, columns, model):
+def merge(rows, columns, model, widened):
     """Makes one row of those with equal keys. The newest are the last."""
     names, numbers = rows.column_names, pa.arange(0, len(rows))
     rows = rows.rename_columns([str(at) for at in range(len(names))])  # Any text may be the name of a column.
@@ -322,7 +337,17 @@ def merge(rows, columns, model):
     for at, column in enumerate(columns):
         if model == "aggregate" and not column["key"]:
             merged = merged.set_column(at, str(at), aggregate(column["aggregate"], rows[at], numbers, each))
-    return merged.rename_columns(names)
+    for extra, (column, kinds) in enumerate(widened, len(columns)):
+        at, first = columns.index(column), each(numbers, "min")
+        sums = pa.nulls(len(merged))
+        for stage, kind in enumerate(kinds):
+            # The total so far joins this stage as one more row for each key.
+            own = pc.if_else(pc.equal(rows[extra], stage), rows[at], None).cast(kind)
+            both = pa.concat_tables([rows.select(keys).append_column("sum", own),
+                                     rows.select(keys).take(first).append_column("sum", sums.cast(kind))])
+            sums = merge(both, columns[:len(keys)] + [column], model, [])["sum"]
+        merged = merged.set_column(at, str(at), sums)
+    return merged.rename_columns(names).select(range(len(columns)))
 
 
 def aggregate(how, values, numbers, each):
@@ -381,7 +406,8 @@ def read_tablet(root, tablet, table, want_rows, problems):
     if model == "duplicate":
         return read
     # Without one of its files nobody can tell what the others are worth.
-    return [merge(pa.concat_tables(read), columns, model)] if read and len(read) == len(files_of([tablet])) else []
+    whole = read and len(read) == len(files_of([tablet]))
+    return [merge(pa.concat_tables(read), columns, model, widened_sums(schema))] if whole else []
 
 
 def read_table(root, table, tablets, target, problems):

@@ -1,0 +1,54 @@
+//! Deletes a whole repository, for `delete_if_exists`.
+
+use crate::NEWEST_SNAPSHOT_VERSION;
+use crate::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo, parse_json};
+use crate::layout::{SnapshotId, SnapshotObject};
+use crate::repository::Repository;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::Store;
+use futures::FutureExt;
+use std::sync::Arc;
+
+impl Repository {
+    /// Deletes the folder of the repository `remote_name`, which the caller knows as `local_name`. Deletes nothing if a
+    /// snapshot in it was made under another name or cannot be read. Idempotent.
+    pub async fn wipe(store: Arc<dyn Store>, remote_name: &str, local_name: &str) -> Result<()> {
+        let repository = Repository::with_defaults(store, remote_name, 0)?;
+        let mut checks = Vec::new();
+        for (snapshot, info) in repository.all_infos().await? {
+            let (repository, name) = (repository.clone(), local_name.to_owned());
+            checks.push(
+                async move {
+                    repository.check_made_under(&name, &snapshot, &info).await?;
+                    Ok(vec![repository.layout.snapshot_object(snapshot.label(), &info.name())])
+                }
+                .boxed(),
+            );
+        }
+        let infos = repository.gather(checks.into_iter()).await?;
+        let folder = repository.layout.root();
+        tracing::warn!(%folder, snapshots = infos.len(), "deleting a repository");
+        // Infos first, so that a crash leaves no snapshot that looks complete.
+        repository.delete_all(infos).await?;
+        repository.store.delete(folder, true).await.context(|| format!("delete '{folder}'"))
+    }
+
+    async fn check_made_under(&self, name: &str, snapshot: &SnapshotId, info: &SnapshotObject) -> Result<()> {
+        let read = self.read_object(snapshot.label(), info, MAX_INFO_BYTES).await;
+        let stored: Result<StoredInfo<SnapshotInfo>> =
+            read.and_then(|(path, bytes)| parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION));
+        let reason = match stored.map(|stored| stored.repository_name) {
+            Ok(Some(other)) if other != name => format!("was made under the repository name '{other}'"),
+            Ok(_) => return Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.kind().is_transient() => return Err(error),
+            Err(error) => format!("may belong to another repository name ({error})"),
+        };
+        Err(Error::conflict(format!(
+            "'{}' was not deleted because its snapshot {snapshot} {reason}. Use another remote_name or location, or, to \
+             delete that backup permanently, run DROP SNAPSHOT first",
+            self.layout.root()
+        )))
+    }
+}
