@@ -308,6 +308,8 @@ async fn no_damage_of_a_repository_ever_gives_a_wrong_row_and_the_object_is_name
         {
             match bytes {
                 Some(bytes) => std::fs::write(path, bytes)?,
+                // A repository with snapshots opens without it.
+                None if kind == "__repo_info" => continue,
                 None => std::fs::remove_file(path)?,
             }
             let said = match sql.query(&restore(&timestamp, "ON (t AS u)")).await {

@@ -65,7 +65,8 @@ const HISTORY: [&str; 16] = [
         MODIFY COLUMN price DECIMAL(12, 4), MODIFY COLUMN day DATETIME, MODIFY COLUMN title STRING",
     "ALTER TABLE d.users ADD COLUMN rank INT DEFAULT '3', RENAME COLUMN score points, DROP COLUMN name",
     "ALTER TABLE d.sums ADD COLUMN z BIGINT SUM DEFAULT '0', ADD COLUMN top VARCHAR(9) MAX DEFAULT 'm',
-        RENAME COLUMN r last, MODIFY COLUMN lo DATETIME",
+        RENAME COLUMN r last, MODIFY COLUMN lo DATETIME, MODIFY COLUMN s INT, MODIFY COLUMN d DECIMAL(9, 2),
+        MODIFY COLUMN f DOUBLE",
     "INSERT INTO d.kinds (k, price, day, code, tiny, f, title, note, rate) VALUES
         (3, 1.2501, '2024-01-01 10:00:00', 'new', 1000, 0.1, 'new', NULL, 5),
         (30, 1.26, '2024-01-03', 'x', 1, 1, 'y', 1, 1)",

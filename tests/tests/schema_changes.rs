@@ -69,10 +69,8 @@ async fn columns_come_and_go_and_backups_have_those_of_their_moment() -> Outcome
     assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY id").await?, "1,11 2,2");
     sql.run("ALTER TABLE d.t ADD COLUMN visits INT SUM DEFAULT \"0\"").await?;
     assert_eq!(line(&mut sql, "SELECT sum(visits) FROM d.t").await?, "0");
-    // So its files are not those of the snapshot any more.
-    let refused = sql.error(&restore("d", "after", "ON (t)", &after, "")).await?;
-    assert!(refused.message.contains("ALTER TABLE made column 'visits'"), "{}", refused.message);
-    sql.run(&restore("d", "after", "ON (t)", &after, ", \"atomic_restore\" = \"true\"")).await?;
+    // The restore rewrites the snapshot's files for the new column.
+    sql.run(&restore("d", "after", "ON (t)", &after, "")).await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY id").await?, "1,11,5 2,2,0");
 
@@ -180,5 +178,51 @@ async fn what_scripts_send_around_backups_is_understood() -> Outcome {
     }
     sql.run("RECOVER TABLE e.t").await?;
     assert_eq!(line(&mut sql, "SELECT count(*) FROM e.t").await?, "1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partitions_restore_between_tables_with_different_column_histories() -> Outcome {
+    let (_cluster, mut sql) = cluster(1).await?;
+    for statement in [
+        "CREATE TABLE d.t (k INT, a INT, b INT) DUPLICATE KEY (k) PARTITION BY RANGE (k) \
+         (PARTITION p1 VALUES LESS THAN ('10'), PARTITION p2 VALUES LESS THAN ('20')) DISTRIBUTED BY HASH (k) BUCKETS 2",
+        "INSERT INTO d.t VALUES (1, 2, 3), (2, 0, 0)",
+        "ALTER TABLE d.t RENAME COLUMN a x, RENAME COLUMN b a, RENAME COLUMN x b, ADD COLUMN c INT DEFAULT '4'",
+        "DELETE FROM d.t WHERE k = 2",
+        "CREATE TABLE d.twin LIKE d.t",
+        "INSERT INTO d.twin VALUES (11, 12, 13, 14)",
+    ] {
+        sql.run(statement).await?;
+    }
+    let timestamp = backup(&mut sql, "s", "").await?;
+    for (objects, table) in [("ON (t PARTITION (p1) AS twin)", "twin"), ("ON (twin PARTITION (p2) AS t)", "t")] {
+        sql.run(&restore("d", "s", objects, &timestamp, "")).await?;
+        sql.job_finished("SHOW RESTORE FROM d").await?;
+        sql.run(&format!("INSERT INTO d.{table} VALUES (5, 6, 7, 8)")).await?;
+        let rows = line(&mut sql, &format!("SELECT k, b, a, c FROM d.{table} WHERE a > b OR k = 2 ORDER BY k")).await?;
+        assert_eq!(rows, "1,2,3,4 5,6,7,8 11,12,13,14");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn widening_a_sum_changes_no_value_in_the_table_or_its_restores() -> Outcome {
+    let (_cluster, mut sql) = cluster(1).await?;
+    sql.run("CREATE TABLE d.t (k INT, s INT SUM, f FLOAT SUM) AGGREGATE KEY (k) DISTRIBUTED BY HASH (k) BUCKETS 1")
+        .await?;
+    sql.run("INSERT INTO d.t VALUES (1, 2000000000, 16777216)").await?;
+    sql.run("INSERT INTO d.t VALUES (1, 2000000000, 1)").await?;
+    assert_eq!(line(&mut sql, "SELECT s FROM d.t").await?, "-294967296");
+    sql.run("ALTER TABLE d.t MODIFY COLUMN s BIGINT SUM, MODIFY COLUMN f DOUBLE SUM").await?;
+    assert_eq!(line(&mut sql, "SELECT s, f FROM d.t").await?, "-294967296,16777216");
+    sql.run("INSERT INTO d.t VALUES (1, 4294967296, 1)").await?;
+    sql.run("CREATE TABLE d.twin LIKE d.t").await?;
+    let timestamp = backup(&mut sql, "s", "ON (t)").await?;
+    for table in ["t", "twin", "fresh"] {
+        sql.run(&restore("d", "s", &format!("ON (t AS {table})"), &timestamp, "")).await?;
+        sql.job_finished("SHOW RESTORE FROM d").await?;
+        assert_eq!(line(&mut sql, &format!("SELECT s, f FROM d.{table}")).await?, "4000000000,16777217");
+    }
     Ok(())
 }

@@ -104,7 +104,7 @@ fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> 
             if recover.as_name.is_none() && taken {
                 return Err(Error::already_exists(format!(
                     "partition[{}] already exist in table[{}]: ALTER TABLE {1} DROP PARTITION {0} FORCE makes room for what a \
-                     restore replaced",
+                     restore replaced, but permanently deletes the rows that the partition holds now",
                     recover.name, table.name
                 ))
                 .numbered(error::number::SAME_PARTITION));

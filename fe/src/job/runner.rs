@@ -14,6 +14,7 @@ use crate::catalog::job::{BackupJob, BackupState, ManifestPart, RestoreJob};
 use crate::catalog::table::Table;
 use crate::config::Config;
 use crate::meta::command::Counts;
+use crate::meta::state::State;
 use crate::raft::Meta;
 use coffer_proto::ids::{BackendId, JobId, PartitionId, RepositoryId, TabletId};
 use coffer_proto::v1::task::Work;
@@ -22,6 +23,7 @@ use coffer_proto::{status, v1};
 use coffer_repo::{PackPrefix, Repository, SnapshotId};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::LocalAccess;
+use coffer_table::schema::RestoreSchema;
 use futures::future::join_all;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -231,8 +233,9 @@ impl Runner {
     }
 
     async fn download(&self, job: JobId, backend: BackendId, part: u32, task: &Task) -> Result<Fact> {
-        let (repository, repeats, mut work) = self.restore(job, |job| {
-            let tablets = restore_tablets(job, &task.tablets)?;
+        let (repository, repeats, mut work) = self.meta.view(|state| {
+            let job = state.restores.get(&job).ok_or_else(|| gone(job))?;
+            let tablets = restore_tablets(state, job, &task.tablets)?;
             let work = v1::DownloadTablets {
                 job_id: job.id.0,
                 storage: None,
@@ -243,7 +246,7 @@ impl Runner {
                 tablets,
             };
             Ok::<_, Error>((job.repository, job.repeats, work))
-        })??;
+        })?;
         let snapshot = SnapshotId::new(&work.label, &work.timestamp)?;
         let sources = work.tablets.iter().map(|tablet| TabletId(tablet.source_tablet_id));
         let parts = (&snapshot, work.manifests.as_slice());
@@ -295,7 +298,8 @@ impl Runner {
             None => repository.write_meta(&id, &content).await?,
         };
         let cluster = self.meta.view(|state| state.cluster_id.clone());
-        let written = repository.write_info(&snapshot::info(&job, manifests, meta, cluster)).await;
+        let info = snapshot::info(&job, manifests, meta, cluster);
+        let written = repository.write_info_as(&info, Some(&job.repository_name)).await;
         if written.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
             // Should it be the meta that lacks, the next try finds it.
             repository.write_meta(&id, &content).await?;
@@ -358,7 +362,11 @@ fn failures(failures: Vec<v1::TabletFailure>) -> Vec<(TabletId, Error)> {
 
 /// What a backend must know of each tablet it downloads. The ids of a target were given out in order, so that each tablet
 /// is found without looking at all of them.
-pub(super) fn restore_tablets(job: &RestoreJob, wanted: &[(TabletId, u64)]) -> Result<Vec<v1::RestoreTablet>> {
+pub(super) fn restore_tablets(
+    state: &State,
+    job: &RestoreJob,
+    wanted: &[(TabletId, u64)],
+) -> Result<Vec<v1::RestoreTablet>> {
     let mut schemas = vec![None; job.targets.len()];
     let mut one = |(tablet, version): &(TabletId, u64)| {
         let unknown = || Error::bug(format!("tablet {tablet} is not part of restore job {}", job.id));
@@ -372,7 +380,10 @@ pub(super) fn restore_tablets(job: &RestoreJob, wanted: &[(TabletId, u64)]) -> R
         let schema = match &schemas[at] {
             Some(schema) => schema,
             None => {
-                let text = serde_json::to_string(&target.table.schema);
+                // A table cannot be altered while it is being restored, so every task sees the same schema.
+                let existing = target.into.and_then(|into| state.databases.get(&job.db)?.tables.get(&into));
+                let schema = RestoreSchema::new(&target.table.schema, existing.map(|table| &table.schema));
+                let text = serde_json::to_string(&schema);
                 schemas[at].insert(text.map_err(|error| Error::bug(format!("write schema: {error}")))?)
             }
         };
@@ -399,7 +410,7 @@ mod tests {
         let job = &world.state.restores[&world.job];
         let target = &job.targets[0];
         let wanted: Vec<(TabletId, u64)> = target.table.tablets().map(|(_, tablet)| (tablet.id, 5)).collect();
-        let found = restore_tablets(job, &wanted).unwrap();
+        let found = restore_tablets(&world.state, job, &wanted).unwrap();
         for (tablet, (new, source)) in found.iter().zip(&target.sources) {
             assert_eq!((tablet.tablet_id, tablet.source_tablet_id, tablet.version), (new.0, source.0, 5));
             let partition = &target.table.partitions[&PartitionId(tablet.partition_id)];
@@ -407,6 +418,11 @@ mod tests {
             assert!(tablet.schema.contains("\"k\"") && tablet.table_id == target.table.id.0);
         }
         assert_eq!(found.len(), 4);
-        assert!(restore_tablets(job, &[(TabletId(1), 5)]).unwrap_err().message().contains("tablet 1 is not part"));
+        assert!(
+            restore_tablets(&world.state, job, &[(TabletId(1), 5)])
+                .unwrap_err()
+                .message()
+                .contains("tablet 1 is not part")
+        );
     }
 }

@@ -222,7 +222,7 @@ impl Scale {
                 Fact::Done
             }
             Key::Download(_) => {
-                let found = runner::restore_tablets(&self.state.restores[&job], &task.tablets).unwrap();
+                let found = runner::restore_tablets(&self.state, &self.state.restores[&job], &task.tablets).unwrap();
                 assert_eq!(found.len(), task.tablets.len());
                 Fact::Downloaded(1)
             }

@@ -5,12 +5,13 @@
 //! [`Command::UseRules`] on, which the leader writes as soon as every frontend says that it knows these rules
 //! (`raft::upgrade`); until then all go on as before. A frontend that finds newer rules than it knows stops.
 
-use super::command::Command;
+use super::command::{Command, NewRestore};
+use super::definition::Definition;
 use super::state::State;
 use crate::error::{Error, Result};
 
 /// The newest rules that this build knows.
-pub const KNOWN: u32 = LARGER_JOBS;
+pub const KNOWN: u32 = COLUMN_HISTORY;
 /// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
 /// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
 /// were changed meanwhile is refused.
@@ -23,20 +24,32 @@ pub const GUARDED_PROPERTIES: u32 = 3;
 pub const GUARDED_CLEANING: u32 = 4;
 /// A backup or restore may have more tablets than the default of `max_backup_tablets_per_job`.
 pub const LARGER_JOBS: u32 = 5;
+/// A widened SUM column records its earlier types, and a restore rewrites files for a table with a different column history.
+pub const COLUMN_HISTORY: u32 = 5;
 
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
-fn since(command: &Command) -> u32 {
+fn since(state: &State, command: &Command) -> u32 {
     match command {
+        Command::Define(Definition::ChangeTable(change)) if change.schema.has_widened_sums() => COLUMN_HISTORY,
+        Command::CreateRestore(new) if needs_column_history(state, new) => COLUMN_HISTORY,
         Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,
         Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
-        Command::Once { command, .. } => since(command),
+        Command::Once { command, .. } => since(state, command),
         _ => 0,
     }
 }
 
+fn needs_column_history(state: &State, restore: &NewRestore) -> bool {
+    restore.targets.iter().any(|target| {
+        let existing = target.into.and_then(|into| state.databases.get(&restore.db)?.tables.get(&into));
+        let schema = &target.table.schema;
+        schema.has_widened_sums() || existing.is_some_and(|table| table.schema.stored_otherwise(schema).is_some())
+    })
+}
+
 /// Whether every frontend can apply this.
 pub fn check(state: &State, command: &Command) -> Result<()> {
-    if since(command) <= state.rules {
+    if since(state, command) <= state.rules {
         return Ok(());
     }
     Err(Error::not_supported(

@@ -161,6 +161,25 @@ fn images_of_version_2_are_read() {
     assert_eq!((state.next_id, &state.backends, &state.brokers), (sample.next_id, &sample.backends, &sample.brokers));
 }
 
+/// The sample with what rules 5 add to the state: the earlier types of a SUM column.
+fn sample_of_rules_5() -> State {
+    let mut state = State { rules: rules::COLUMN_HISTORY, ..sample() };
+    let table = state.databases.values_mut().flat_map(|database| database.tables.values_mut()).next().unwrap();
+    let schema = &mut table.schema;
+    let sum = Column { aggregate: Some(coffer_table::Aggregate::Sum), ..Column::new("total", ColumnType::Int) };
+    schema.model = coffer_table::Model::Aggregate;
+    schema.columns.push(sum);
+    schema.widen_column(schema.columns.len() - 1, ColumnType::BigInt).unwrap();
+    assert!(schema.has_widened_sums());
+    state
+}
+
+#[test]
+fn images_of_rules_5_are_read() {
+    let (_, state) = read_back(include_bytes!("golden/image-rules-5.bin")).unwrap();
+    assert_eq!((state.rules, state.databases), (5, sample_of_rules_5().databases));
+}
+
 #[test]
 fn builds_that_know_no_rules_refuse_a_state_that_follows_them() {
     let ruled = State { rules: rules::KNOWN, ..sample() };
@@ -207,5 +226,7 @@ fn a_section_that_was_taken_out_or_put_elsewhere_is_noticed() {
 #[test]
 #[ignore = "writes the golden file anew, for a new version of the format"]
 fn write_golden() {
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/raft/golden/image-v2.bin"), image()).unwrap();
+    let mut bytes = Vec::new();
+    write(&mut bytes, &meta(), &sample_of_rules_5()).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/raft/golden/image-rules-5.bin"), bytes).unwrap();
 }

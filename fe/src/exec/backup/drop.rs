@@ -6,7 +6,7 @@
 
 use crate::catalog::cluster::Repository;
 use crate::error::{Context as _, Error, ErrorKind, Result};
-use crate::exec::answer::Answer;
+use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::repository;
 use crate::meta::state::State;
@@ -43,14 +43,21 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
                 removed => removed?,
             }
         }
-        Ok::<_, Error>(())
+        open.snapshots_of(label).await
     };
     let late = |_| {
         let limit = REMOVE_WITHIN.as_secs();
         Error::timeout(format!("snapshot '{label}' is not wholly removed after {limit} s; run the statement again"))
     };
-    tokio::time::timeout(REMOVE_WITHIN, removing).await.map_err(late)??;
-    Ok(Answer::ok())
+    let left = tokio::time::timeout(REMOVE_WITHIN, removing).await.map_err(late)??;
+    let kept = chosen.meant.iter().filter(|id| left.iter().any(|entry| entry.timestamp == id.timestamp()));
+    let warning = |id| {
+        format!(
+            "Some objects of snapshot {id} were kept because they may belong to another cluster's backup with the same label \
+             and timestamp. See SHOW SNAPSHOT; an incomplete snapshot can be dropped 7 days after its timestamp"
+        )
+    };
+    Ok(Answer::Done(Done { warnings: kept.map(warning).collect(), ..Done::default() }))
 }
 
 /// The snapshots that a statement is about.

@@ -9,7 +9,6 @@ use crate::error::{self, Error, Result, number};
 use crate::limits;
 use crate::sql::ast::{Index, Properties};
 use crate::sql::define_ast::{ColumnChange, Place};
-use coffer_table::value::kept_text;
 use coffer_table::{Aggregate, Column, ColumnType, Model, Schema};
 
 /// The columns after some changes, and the properties that change with them. `now_us`: what CURRENT_TIMESTAMP is for rows that
@@ -175,10 +174,7 @@ impl Altered<'_> {
             if before.key {
                 columns::check_key(wanted)?;
             }
-            // Older rows stay what the narrower type made of its DEFAULT.
-            if let Some(value) = self.schema.added_text_mut(name) {
-                *value = kept_text(&before, value)?;
-            }
+            self.schema.widen_column(at, wanted.kind)?;
         }
         if before.nullable && !wanted.nullable {
             return Err(Error::invalid(format!("Can not change from nullable to non-nullable: column '{name}'")));

@@ -8,7 +8,7 @@
 //! location stays. Secrets are sealed before they go into the log.
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, removal, translated};
-use super::{overlap, store, target, within};
+use super::{folder, overlap, store, target, within};
 use crate::catalog::cluster::{Access, Repository};
 use crate::catalog::job::{BackupJob, BackupState};
 use crate::error::{Context as _, Error, Result};
@@ -30,6 +30,7 @@ const CLEAN_WITHIN: Duration = Duration::from_secs(10);
 pub async fn create(context: &Context, statement: CreateRepository) -> Result<Answer> {
     let if_not_exists = statement.if_not_exists;
     let (mut wanted, given, removes) = wanted(statement)?;
+    let _location_lock = folder::lock(&wanted.location).await;
     let is_known = context.meta.view(|state| {
         let known = state.find_repository(&wanted.name).is_some();
         match &wanted.access {
@@ -125,21 +126,6 @@ fn check_removal(access: &RepositoryAccess, read_only: bool) -> Result<()> {
     Ok(())
 }
 
-/// Which repository at the location is meant: the one that is named, else the one with the local name, else the only one
-/// that is there, which another cluster may have made under its name.
-fn choose(name: &str, found: &[String]) -> Result<String> {
-    match found {
-        _ if found.iter().any(|there| there == name) => Ok(name.to_owned()),
-        [] => Ok(name.to_owned()),
-        [only] => Ok(only.clone()),
-        many => Err(Error::invalid(format!(
-            "the location holds repositories {} and none named {name}; say with the property {REMOTE_NAME} which one you \
-             mean, or that a new one named {name} should be made",
-            many.join(", ")
-        ))),
-    }
-}
-
 /// No endpoint holds a password either; the error does not repeat it.
 fn check_properties(properties: &Properties) -> Result<()> {
     match properties.iter().find(|(_, value)| holds_password(value)) {
@@ -192,25 +178,18 @@ async fn prove(
 ) -> Result<(String, Opened)> {
     let store = store(context, wanted).await?;
     if removes {
-        remove(&*store, &wanted.remote_name).await?;
+        let wiped = coffer_repo::Repository::wipe(store.clone(), &wanted.remote_name, &wanted.name).await;
+        wiped.context(|| DELETE_IF_EXISTS)?;
     }
     let name = match given {
         Some(name) => name,
-        None => choose(&wanted.name, &coffer_repo::repositories_at(&*store).await?)?,
+        None => folder::resolve(context, wanted, &*store).await?,
     };
     let opened = match wanted.read_only {
         true => coffer_repo::Repository::open(store, &name).await.map(|_| Opened::Attached)?,
         false => coffer_repo::Repository::create(store, &name, wanted.created_ms).await?.1,
     };
     Ok((name, opened))
-}
-
-/// Remove the folder of the repository of that name, and nothing beside it. Repeating it is harmless.
-async fn remove(store: &dyn coffer_store::Store, name: &str) -> Result<()> {
-    let layout = coffer_repo::layout::Layout::new(name)?;
-    let folder = layout.root();
-    tracing::warn!(repository = %name, %folder, "{DELETE_IF_EXISTS}: removing what is there");
-    store.delete(folder, true).await.context(|| format!("{DELETE_IF_EXISTS}: remove '{folder}'"))
 }
 
 /// ALTER REPOSITORY.
@@ -365,16 +344,6 @@ mod tests {
     }
 
     #[test]
-    fn the_only_repository_of_a_location_is_attached_under_any_name() {
-        let found = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        for (there, chosen) in [(&[][..], "r"), (&["r", "s"], "r"), (&["other"], "other")] {
-            assert_eq!(choose("r", &found(there)).unwrap(), chosen);
-        }
-        let error = choose("r", &found(&["a", "b"])).unwrap_err();
-        assert!(error.message().contains("a, b") && error.message().contains("remote_name"), "{error}");
-    }
-
-    #[test]
     fn what_is_not_done_is_refused() {
         let s3 = |pairs| create(RepositoryAccess::S3, "s3://b/p", pairs);
         for (statement, says) in [
@@ -399,14 +368,14 @@ mod tests {
         let statement = CreateRepository { read_only: false, ..create(RepositoryAccess::S3, "s3://b/p", &pairs) };
         let (found, given, removes) = wanted(statement).unwrap();
         assert_eq!((given.as_deref(), removes, found.properties.len()), (Some("r"), true, 0));
-        let store = coffer_store::memory::MemoryStore::new();
+        let store = std::sync::Arc::new(coffer_store::memory::MemoryStore::new());
         let kept = ["__coffer_repository_r2/__repo_info", "__coffer_repository_s/x", "r/x", "z"];
         for path in ["__coffer_repository_r/__repo_info", "__coffer_repository_r/packs/a/b"].iter().chain(&kept) {
-            coffer_store::Store::put(&store, path, coffer_store::from_bytes("x"), Default::default()).await.unwrap();
+            coffer_store::Store::put(&*store, path, coffer_store::from_bytes("x"), Default::default()).await.unwrap();
         }
         for _ in 0..2 {
-            remove(&store, "r").await.unwrap();
-            let left: Vec<_> = coffer_store::Store::list(&store, "").await.unwrap().try_collect().await.unwrap();
+            coffer_repo::Repository::wipe(store.clone(), "r", "r").await.unwrap();
+            let left: Vec<_> = coffer_store::Store::list(&*store, "").await.unwrap().try_collect().await.unwrap();
             let mut left: Vec<_> = left.into_iter().map(|object: coffer_store::ObjectInfo| object.path).collect();
             left.sort();
             assert_eq!(left, kept);

@@ -4,9 +4,10 @@
 //! met, and everything together after [`REPOSITORY_WITHIN`]. Errors name the repository, its location and endpoint, and
 //! the broker.
 //!
-//! Modules: `properties` | `overlap` | `change`, `show`.
+//! Modules: `properties` | `overlap` | `folder` | `change`, `show`.
 
 mod change;
+mod folder;
 mod overlap;
 pub mod properties;
 #[cfg(test)]
@@ -48,7 +49,13 @@ async fn store(context: &Context, repository: &Repository) -> Result<Arc<dyn Sto
 pub async fn open(context: &Context, repository: &Repository) -> Result<coffer_repo::Repository> {
     let opening =
         async { coffer_repo::Repository::open(store(context, repository).await?, &repository.remote_name).await };
-    opening.await.context(|| target(repository))
+    let open = opening.await.context(|| target(repository))?;
+    if !repository.read_only
+        && let Err(error) = open.store_info().await
+    {
+        tracing::warn!(repository = %repository.name, %error, "cannot rewrite the missing __repo_info");
+    }
+    Ok(open)
 }
 
 /// A statement must not hang on a storage that does not answer; out of time it says what the last try met.

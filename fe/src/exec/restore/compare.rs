@@ -23,17 +23,6 @@ pub(super) fn fits(existing: &Table, wanted: &TableMeta, alone: bool) -> Result<
     wanted.partitions.iter().try_for_each(|partition| partition_fits(existing, partition, alone))
 }
 
-/// Check that files of both can lie in one table.
-pub(super) fn store_alike(existing: &Table, wanted: &TableMeta) -> Result<()> {
-    let Some(column) = existing.schema.stored_otherwise(&wanted.schema) else { return Ok(()) };
-    Err(Error::conflict(format!(
-        "Table {} already exist but with different schema: ALTER TABLE made column '{column}' here otherwise than in the \
-         snapshot, so that files of both do not fit into one table; restore it as a whole (\"atomic_restore\" = \"true\"), or under \
-         another name",
-        existing.name
-    )))
-}
-
 fn first_difference(existing: &Table, wanted: &TableMeta) -> Option<String> {
     let (here, there) = (&existing.schema.columns, &wanted.schema.columns);
     let (model, other) = (existing.schema.model, wanted.schema.model);
@@ -139,7 +128,7 @@ mod tests {
         let mut existing = table("b", &["p1", "p2"]);
         let mut wanted = table_meta(&existing);
         change(&mut existing, &mut wanted);
-        let checked = fits(&existing, &wanted, false).and_then(|()| store_alike(&existing, &wanted));
+        let checked = fits(&existing, &wanted, false);
         checked.map_or_else(|error| error.message().to_owned(), |()| String::new())
     }
 
@@ -202,16 +191,6 @@ mod tests {
             (
                 |here, _| drop(here.properties.insert("index:000".to_owned(), "INDEX `I` (`v`)".to_owned())),
                 format!("{schema}its indexes are i (v) here and none in the snapshot"),
-            ),
-            (
-                |here, _| {
-                    here.schema.drop_column(1);
-                    here.schema.add_column(Column::new("v", ColumnType::Int), 1, None);
-                },
-                format!(
-                    "{schema}ALTER TABLE made column 'v' here otherwise than in the snapshot, so that files of both do not fit into \
-                     one table; restore it as a whole (\"atomic_restore\" = \"true\"), or under another name"
-                ),
             ),
             (
                 |here, _| here.bucket_columns = Vec::new(),

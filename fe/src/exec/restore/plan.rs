@@ -3,7 +3,7 @@
 //! Everything that can be refused is refused here, before anything is recorded. Ids are placeholders: the position of a
 //! partition, and of a tablet among all of its table; `apply` gives real ones.
 
-use super::compare::{counterpart, fits, store_alike};
+use super::compare::{counterpart, fits};
 use super::properties::{Options, Overwrite, Replicas};
 use super::select::{Selected, SelectedView};
 use crate::catalog::database::Database;
@@ -48,10 +48,6 @@ fn target(
     if let Some(existing) = found.filter(|_| options.overwrite != Overwrite::Anything) {
         let whole = options.overwrite == Overwrite::Table;
         fits(existing, &wanted.table, whole || options.clean_partitions)?;
-        // Files of a table that is replaced as a whole never meet those of the new one.
-        if !whole {
-            store_alike(existing, &wanted.table)?;
-        }
     }
     // A table that is replaced as a whole says nothing about the new one.
     let existing = found.filter(|_| options.overwrite == Overwrite::Partitions);

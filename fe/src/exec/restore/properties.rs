@@ -86,7 +86,12 @@ pub(super) fn read(properties: &Properties, default_timeout_s: u64) -> Result<Op
         (false, false) => Overwrite::Partitions,
         (true, false) => Overwrite::Table,
         (true, true) => Overwrite::Anything,
-        (false, true) => return Err(Error::invalid("force_replace can only be used with atomic_restore")),
+        (false, true) => {
+            return Err(Error::invalid(
+                "force_replace can only be used with atomic_restore, which replaces the whole table and drops \
+                 the partitions that are not restored",
+            ));
+        }
     };
     if flag(IS_BEING_SYNCED)? {
         return Err(Error::not_supported(format!("restore property {IS_BEING_SYNCED} is not supported")));

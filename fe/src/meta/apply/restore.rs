@@ -190,7 +190,10 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
         }
         if let Some(existing) = target.into.and_then(|into| database.tables.get_mut(&into)) {
             existing.had_deletes |= target.table.had_deletes;
-            existing.schema.take_files_of(&target.table.schema);
+            // Otherwise the backends have rewritten the files for this table.
+            if state.rules < rules::COLUMN_HISTORY || existing.schema.stored_otherwise(&target.table.schema).is_none() {
+                existing.schema.take_files_of(&target.table.schema);
+            }
             let new = &target.table.partitions;
             let goes = |old: &Partition| options.clean_partitions || is_among(new, &old.name);
             let leaving: Vec<PartitionId> =
