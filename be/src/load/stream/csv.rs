@@ -195,7 +195,8 @@ impl Reader {
     fn check_line_ends(&self, from: usize, to: usize) -> Result<()> {
         let delimiter = self.shape.delimiter.as_slice();
         let is_break = |byte: &u8| matches!(byte, b'\r' | b'\n');
-        let file_is_one_field = self.records == 1 && to == self.buffer.len() && self.fields.len() == 1;
+        let file_is_one_field =
+            self.records == 1 && matches!(&self.buffer[to..], b"" | b"\r") && self.fields.len() == 1;
         let mut wrong = delimiter == b"\r" && self.buffer[from..to].starts_with(b"\n");
         if !self.preamble.is_complete() || (file_is_one_field && delimiter.iter().all(is_break)) {
             let plain = self.fields.iter().filter(|field| field.place == Place::Plain);
