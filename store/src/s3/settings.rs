@@ -230,9 +230,11 @@ fn refuse_unknown(spec: &StorageSpec) -> Result<()> {
              for the service account and set gs.access_key and gs.secret_key"
         )));
     }
-    let ours: Vec<&str> = names::KNOWN.iter().map(|property| property.name).collect();
-    let (location, ours) = (&spec.location, ours.join(", "));
-    Err(Error::invalid(format!("property '{key}' is unknown for location '{location}'; known are {ours}")))
+    Err(Error::invalid(format!(
+        "property '{key}' is unknown for location '{}'; the usual ones are s3.endpoint, s3.region, s3.access_key, \
+         s3.secret_key, s3.session_token and use_path_style, and store/S3.md lists all",
+        spec.location
+    )))
 }
 
 /// The value of a property under any of its names; the same one twice with different values is refused.
