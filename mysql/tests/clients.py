@@ -106,6 +106,9 @@ def connector_client(port, pure):
     cursor = connection.cursor(prepared=True)
     cursor.execute("select types")
     row, nulls = cursor.fetchall()
+    if not pure:
+        # The C extension reads a binary BIGINT UNSIGNED as signed.
+        row = (*row[:4], row[4] % 2**64, *row[5:])
     # The pure connector forgets the sign of days and minutes of binary times.
     check_types(tuple(row), row[10] if pure else SPAN)
     check(set(nulls), {None})

@@ -101,7 +101,8 @@ fn check(seed: u64) -> usize {
     let columns = vec![key, column(rng, "a", model), column(rng, "b", model)];
     let mut schema = Schema { columns, model, past: Past::default() };
     let mut previous = schema.clone();
-    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    // In memory: every publish syncs the file system.
+    let dirs = [(); 2].map(|()| tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap());
     let replicas = dirs.each_ref().map(|dir| compaction(dir.path()));
     let [plain, merged] = &replicas;
     let (mut version, mut merges) = (1, 0);
