@@ -69,6 +69,8 @@ pub(super) struct Cursor<'a> {
     sql: &'a str,
     /// Without blanks and comments.
     tokens: Vec<TokenWithSpan>,
+    /// Where each token starts in `sql`, bytes.
+    offsets: Vec<usize>,
     at: usize,
     /// Whether `tokens` are those of the head only.
     cut: bool,
@@ -82,7 +84,7 @@ impl<'a> Cursor<'a> {
             let mut tokens = Vec::new();
             // The head may end inside a string; the tokens before it are good.
             let _ = Tokenizer::new(&DIALECT, head).tokenize_with_location_into_buf(&mut tokens);
-            let cursor = Cursor { sql, tokens: without_blanks(tokens), at: 0, cut: true };
+            let cursor = Cursor::over(sql, tokens, true);
             if cursor.is("INSERT") {
                 return Ok(cursor);
             }
@@ -100,7 +102,15 @@ impl<'a> Cursor<'a> {
             let offset = offset_of(sql, error.location);
             syntax_at(sql, offset, &lower_first(&error.message))
         })?;
-        Ok(Cursor { sql, tokens: without_blanks(tokens), at: 0, cut: false })
+        Ok(Cursor::over(sql, tokens, false))
+    }
+
+    /// Offsets are computed in one pass: a search from the start for each token takes quadratic time.
+    fn over(sql: &'a str, tokens: Vec<TokenWithSpan>, cut: bool) -> Cursor<'a> {
+        let tokens = without_blanks(tokens);
+        let mut locate = locator(sql);
+        let offsets = tokens.iter().map(|token| locate(token.span.start)).collect();
+        Cursor { sql, tokens, offsets, at: 0, cut }
     }
 
     /// Read a statement with sqlparser and look at it; the place does not move.
@@ -397,12 +407,13 @@ impl<'a> Cursor<'a> {
 
     /// Where the place is in the text, bytes.
     fn offset(&self) -> usize {
-        self.tokens.get(self.at).map_or(self.sql.len(), |token| offset_of(self.sql, token.span.start))
+        self.offsets.get(self.at).copied().unwrap_or(self.sql.len())
     }
 
     /// Where a token is in the text, bytes.
     pub(super) fn offset_of(&self, token: &TokenWithSpan) -> usize {
-        offset_of(self.sql, token.span.start)
+        let at = self.tokens.partition_point(|other| other.span.start < token.span.start);
+        self.offsets.get(at).copied().unwrap_or(self.sql.len())
     }
 
     /// A syntax error at the place.
@@ -430,14 +441,20 @@ fn lower_first(text: &str) -> String {
 
 /// The byte at a line and column of `sql`, both counted from 1, columns in characters.
 fn offset_of(sql: &str, location: Location) -> usize {
-    let (mut line, mut column) = (1, 1);
-    for (offset, character) in sql.char_indices() {
-        if (line, column) >= (location.line, location.column) {
-            return offset;
+    locator(sql)(location)
+}
+
+/// Converts locations, given in ascending order, to byte offsets.
+fn locator(sql: &str) -> impl FnMut(Location) -> usize {
+    let (mut rest, mut line, mut column) = (sql.chars(), 1_u64, 1_u64);
+    move |location: Location| {
+        while (line, column) < (location.line, location.column)
+            && let Some(character) = rest.next()
+        {
+            (line, column) = if character == '\n' { (line + 1, 1) } else { (line, column + 1) };
         }
-        (line, column) = if character == '\n' { (line + 1, 1) } else { (line, column + 1) };
+        sql.len() - rest.as_str().len()
     }
-    sql.len()
 }
 
 /// A syntax error at a byte of `sql`.

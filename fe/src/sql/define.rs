@@ -148,6 +148,10 @@ fn create_view(cursor: &mut Cursor<'_>, (alter, or_replace): (bool, bool)) -> Re
     if cursor.at_end() {
         return Err(cursor.expected("a query"));
     }
+    // Checked before parsing, or `CREATE VIEW v AS CREATE VIEW v AS ...` would recurse without bound.
+    if cursor.is_one_of(&["CREATE", "ALTER"]) {
+        return Err(Error::invalid("a view is made of a query"));
+    }
     let query = match super::parse(cursor.rest())? {
         Statement::Query(text) if !text.trim_start().to_ascii_uppercase().starts_with("EXPLAIN") => text,
         _ => return Err(Error::invalid("a view is made of a query")),
