@@ -29,11 +29,13 @@ const ROLES_COLUMNS: [&str; 8] =
 const BUILT_IN: [&str; 2] = ["admin", "operator"];
 
 /// Any of them.
-pub(super) async fn change(context: &Context, session: &Session, statement: AccountStatement) -> Result<Answer> {
+pub(super) async fn run(context: &Context, session: &Session, statement: AccountStatement) -> Result<Answer> {
     let current = session.database.as_deref();
     let mut warning = None;
     // The kind of a refusal that IF [NOT] EXISTS turns into a warning.
     let (change, excused) = match statement {
+        AccountStatement::ShowGrants(of) => return show_grants(context, session, &of).map(Answer::Rows),
+        AccountStatement::ShowRoles => return Ok(Answer::Rows(context.meta.view(show_roles))),
         AccountStatement::CreateUser { name, if_not_exists, password, roles } => {
             let digests = password.as_ref().map(Digests::of).unwrap_or_default();
             let excused = if_not_exists.then_some(ErrorKind::AlreadyExists);
@@ -99,7 +101,7 @@ fn own_key(state: &State, session: &Session) -> Result<String> {
 }
 
 /// SHOW GRANTS.
-pub(super) fn show_grants(context: &Context, session: &Session, of: &GrantsOf) -> Result<RowSet> {
+fn show_grants(context: &Context, session: &Session, of: &GrantsOf) -> Result<RowSet> {
     context.meta.view(|state| {
         let mut set = RowSet::new(GRANTS_COLUMNS);
         match of {
@@ -133,7 +135,7 @@ fn grants_row(state: &State, key: &str, user: &User) -> Vec<String> {
 }
 
 /// SHOW ROLES.
-pub(super) fn show_roles(state: &State) -> RowSet {
+fn show_roles(state: &State) -> RowSet {
     let mut set = RowSet::new(ROLES_COLUMNS);
     let built_in = BUILT_IN.iter().filter_map(|name| Some((*name, built_in_role(name)?)));
     for (name, grants) in built_in.chain(state.roles.iter().map(|(name, role)| (name.as_str(), &role.grants))) {

@@ -11,8 +11,7 @@ use crate::exec::{filter, text};
 use crate::meta::command::Command;
 use crate::meta::definition::{Definition, NewTexts};
 use crate::meta::state::State;
-use crate::sql::ast::{ObjectName, RowFilter};
-use crate::sql::define_ast::{BinKind, Recover};
+use crate::sql::ast::{BinKind, ObjectName, Recover, RowFilter};
 use coffer_proto::ids::{DbId, TableId};
 use coffer_stdx::time::now_ms;
 
@@ -182,13 +181,12 @@ mod tests {
     use crate::meta::apply::apply;
     use crate::meta::command::Outcome;
     use crate::sql;
-    use crate::sql::ast::Statement;
-    use crate::sql::define_ast::Define;
+    use crate::sql::ast::{RecycleBinStatement, Statement};
     use std::sync::Arc;
 
     fn recover_of(text: &str) -> Recover {
         match sql::parse(text).unwrap() {
-            Statement::Define(Define::Recover(recover)) => recover,
+            Statement::RecycleBin(RecycleBinStatement::Recover(recover)) => recover,
             other => panic!("{other:?}"),
         }
     }

@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::sql;
-use crate::sql::ast::{AccountStatement, AlterSystem, GrantsOf, Show, Statement};
-use crate::sql::define_ast::{Define, ShowMore};
+use crate::sql::ast::{
+    AccountStatement, AlterSystem, BackupStatement, ClusterStatement, DatabaseStatement, GrantsOf, RecycleBinStatement,
+    RepositoryStatement, SessionStatement, Statement, TableStatement, ViewStatement,
+};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -115,62 +117,18 @@ fn examples_are_statements_of_their_topic() {
 /// The topic that tells about a statement. No statement is without one.
 fn topic_of(statement: &Statement) -> &'static str {
     match statement {
-        Statement::Use(_) => "USE",
-        Statement::CreateDatabase { .. } => "CREATE DATABASE",
-        Statement::DropDatabase { .. } => "DROP DATABASE",
-        Statement::CreateTable(_) | Statement::Define(Define::CreateLike { .. }) => "CREATE TABLE",
-        Statement::DropTable { .. } => "DROP TABLE",
-        Statement::TruncateTable { .. } => "TRUNCATE TABLE",
-        Statement::AlterTableSet { .. } | Statement::Define(Define::AlterTable { .. }) => "ALTER TABLE",
-        Statement::Define(Define::RenameDatabase { .. } | Define::SetDatabase { .. }) => "ALTER DATABASE",
-        Statement::Define(Define::CreateView(_)) => "CREATE VIEW",
-        Statement::Define(Define::DropView { .. }) => "DROP VIEW",
-        Statement::Define(Define::Recover(_)) => "RECOVER",
-        Statement::Define(Define::EraseBin { .. }) => "DROP CATALOG RECYCLE BIN",
-        Statement::Delete(_) => "DELETE",
-        Statement::Insert(_) => "INSERT",
         Statement::Query(_) => "SELECT",
-        Statement::Set(_) => "SET",
-        Statement::Transaction => "BEGIN",
-        Statement::LockTables(_) | Statement::UnlockTables => "LOCK TABLES",
-        Statement::Kill { .. } => "KILL",
-        Statement::Show(show) => topic_of_show(show),
-        Statement::Describe(_) => "DESCRIBE",
-        Statement::AlterSystem(AlterSystem::AddBackend(_)) => "ALTER SYSTEM ADD BACKEND",
-        Statement::AlterSystem(AlterSystem::DropBackend(_) | AlterSystem::ForceDropBackend(_)) => {
-            "ALTER SYSTEM DROP BACKEND"
-        }
-        Statement::AlterSystem(AlterSystem::DecommissionBackend(_)) => "ALTER SYSTEM DECOMMISSION BACKEND",
-        Statement::AlterSystem(AlterSystem::CancelDecommission(_)) => "CANCEL DECOMMISSION BACKEND",
-        Statement::AlterSystem(AlterSystem::AddBroker { .. }) => "ALTER SYSTEM ADD BROKER",
-        Statement::AlterSystem(AlterSystem::DropBroker { .. } | AlterSystem::DropAllBroker(_)) => {
-            "ALTER SYSTEM DROP BROKER"
-        }
-        Statement::AlterSystem(AlterSystem::AddFollower(_) | AlterSystem::AddObserver(_)) => {
-            "ALTER SYSTEM ADD FOLLOWER"
-        }
-        Statement::AlterSystem(AlterSystem::DropFollower(_) | AlterSystem::DropObserver(_)) => {
-            "ALTER SYSTEM DROP FOLLOWER"
-        }
-        Statement::AlterSystem(AlterSystem::ModifyBroker { .. }) => "ALTER SYSTEM MODIFY BROKER",
-        Statement::AlterRepository { .. } => "ALTER REPOSITORY",
-        Statement::CreateRepository(_) => "CREATE REPOSITORY",
-        Statement::DropRepository { .. } => "DROP REPOSITORY",
-        Statement::Backup(_) => "BACKUP",
-        Statement::Restore(_) => "RESTORE",
-        Statement::CancelBackup(_) => "CANCEL BACKUP",
-        Statement::CancelRestore(_) => "CANCEL RESTORE",
-        Statement::DropSnapshot(_) => "DROP SNAPSHOT",
-        Statement::Account(account) => topic_of_account(account),
-        Statement::CleanTrash(_) => "ADMIN CLEAN TRASH",
-        Statement::SetFrontendConfig { .. } => "ADMIN SET FRONTEND CONFIG",
-        Statement::NodeConfig(asked) => match (asked.set.is_empty(), asked.brokers) {
-            (true, false) => "ADMIN SHOW BACKEND CONFIG",
-            (true, true) => "ADMIN SHOW BROKER CONFIG",
-            (false, false) => "ADMIN SET BACKEND CONFIG",
-            (false, true) => "ADMIN SET BROKER CONFIG",
-        },
-        Statement::Help(_) => "HELP",
+        Statement::Insert(_) => "INSERT",
+        Statement::Delete(_) => "DELETE",
+        Statement::Account(statement) => topic_of_account(statement),
+        Statement::Backup(statement) => topic_of_backup(statement),
+        Statement::Cluster(statement) => topic_of_cluster(statement),
+        Statement::Database(statement) => topic_of_database(statement),
+        Statement::RecycleBin(statement) => topic_of_recycle_bin(statement),
+        Statement::Repository(statement) => topic_of_repository(statement),
+        Statement::Session(statement) => topic_of_session(statement),
+        Statement::Table(statement) => topic_of_table(statement),
+        Statement::View(statement) => topic_of_view(statement),
     }
 }
 
@@ -184,56 +142,138 @@ fn topic_of_account(statement: &AccountStatement) -> &'static str {
         AccountStatement::DropRole { .. } => "DROP ROLE",
         AccountStatement::Grant { .. } => "GRANT",
         AccountStatement::Revoke { .. } => "REVOKE",
+        AccountStatement::ShowGrants(GrantsOf::All) => "SHOW ALL GRANTS",
+        AccountStatement::ShowGrants(GrantsOf::Own | GrantsOf::User(_)) => "SHOW GRANTS",
+        AccountStatement::ShowRoles => "SHOW ROLES",
     }
 }
 
-fn topic_of_show(show: &Show) -> &'static str {
-    match show {
-        Show::Databases { .. } => "SHOW DATABASES",
-        Show::Tables { .. } => "SHOW TABLES",
-        Show::CreateTable(_) => "SHOW CREATE TABLE",
-        Show::CreateDatabase(_) => "SHOW CREATE DATABASE",
-        Show::Columns { .. } => "SHOW COLUMNS",
-        Show::Partitions { .. } => "SHOW PARTITIONS",
-        Show::Tablets { .. } => "SHOW TABLETS",
-        Show::Tablet(_) => "SHOW TABLET",
-        Show::Frontends => "SHOW FRONTENDS",
-        Show::Backends => "SHOW BACKENDS",
-        Show::Brokers => "SHOW BROKER",
-        Show::Repositories => "SHOW REPOSITORIES",
-        Show::CreateRepository(_) => "SHOW CREATE REPOSITORY",
-        Show::Backup { .. } => "SHOW BACKUP",
-        Show::Restore { .. } => "SHOW RESTORE",
-        Show::Snapshot { .. } => "SHOW SNAPSHOT",
-        Show::Variables { .. } => "SHOW VARIABLES",
-        Show::Status { .. } => "SHOW STATUS",
-        Show::Warnings => "SHOW WARNINGS",
-        Show::Errors => "SHOW ERRORS",
-        Show::ProcessList { .. } => "SHOW PROCESSLIST",
-        Show::Grants(GrantsOf::All) => "SHOW ALL GRANTS",
-        Show::Grants(GrantsOf::Own | GrantsOf::User(_)) => "SHOW GRANTS",
-        Show::Roles => "SHOW ROLES",
-        Show::FrontendConfig { .. } => "ADMIN SHOW FRONTEND CONFIG",
-        Show::Engines => "SHOW ENGINES",
-        Show::Collation => "SHOW COLLATION",
-        Show::CharacterSet => "SHOW CHARACTER SET",
-        Show::More(more) => topic_of_more(more),
-        Show::Empty { .. } => "SHOW INDEX",
+fn topic_of_backup(statement: &BackupStatement) -> &'static str {
+    match statement {
+        BackupStatement::Backup(_) => "BACKUP",
+        BackupStatement::Restore(_) => "RESTORE",
+        BackupStatement::CancelBackup(_) => "CANCEL BACKUP",
+        BackupStatement::CancelRestore(_) => "CANCEL RESTORE",
+        BackupStatement::DropSnapshot(_) => "DROP SNAPSHOT",
+        BackupStatement::ShowBackup { .. } => "SHOW BACKUP",
+        BackupStatement::ShowRestore { .. } => "SHOW RESTORE",
+        BackupStatement::ShowSnapshot { .. } => "SHOW SNAPSHOT",
     }
 }
 
-fn topic_of_more(more: &ShowMore) -> &'static str {
-    match more {
-        ShowMore::RecycleBin(_) => "SHOW CATALOG RECYCLE BIN",
-        ShowMore::DynamicPartitions(_) => "SHOW DYNAMIC PARTITION TABLES",
-        ShowMore::CreateView(_) => "SHOW CREATE VIEW",
-        ShowMore::ViewsOf(_) | ShowMore::Views { .. } => "SHOW VIEW",
-        ShowMore::Data { .. } => "SHOW DATA",
-        ShowMore::TableStatus { .. } => "SHOW TABLE STATUS",
-        ShowMore::Proc(_) => "SHOW PROC",
-        ShowMore::Indexes { .. } => "SHOW INDEX",
-        ShowMore::ColumnChanges { .. } => "SHOW ALTER TABLE COLUMN",
-        ShowMore::Transactions { .. } => "SHOW TRANSACTION",
-        ShowMore::ReplicaStatus { .. } | ShowMore::ReplicaDistribution { .. } => "ADMIN SHOW REPLICA",
+fn topic_of_cluster(statement: &ClusterStatement) -> &'static str {
+    match statement {
+        ClusterStatement::AlterSystem(AlterSystem::AddBackend(_)) => "ALTER SYSTEM ADD BACKEND",
+        ClusterStatement::AlterSystem(AlterSystem::DropBackend(_) | AlterSystem::ForceDropBackend(_)) => {
+            "ALTER SYSTEM DROP BACKEND"
+        }
+        ClusterStatement::AlterSystem(AlterSystem::DecommissionBackend(_)) => "ALTER SYSTEM DECOMMISSION BACKEND",
+        ClusterStatement::AlterSystem(AlterSystem::CancelDecommission(_)) => "CANCEL DECOMMISSION BACKEND",
+        ClusterStatement::AlterSystem(AlterSystem::AddBroker { .. }) => "ALTER SYSTEM ADD BROKER",
+        ClusterStatement::AlterSystem(AlterSystem::DropBroker { .. } | AlterSystem::DropAllBroker(_)) => {
+            "ALTER SYSTEM DROP BROKER"
+        }
+        ClusterStatement::AlterSystem(AlterSystem::AddFollower(_) | AlterSystem::AddObserver(_)) => {
+            "ALTER SYSTEM ADD FOLLOWER"
+        }
+        ClusterStatement::AlterSystem(AlterSystem::DropFollower(_) | AlterSystem::DropObserver(_)) => {
+            "ALTER SYSTEM DROP FOLLOWER"
+        }
+        ClusterStatement::AlterSystem(AlterSystem::ModifyBroker { .. }) => "ALTER SYSTEM MODIFY BROKER",
+        ClusterStatement::SetFrontendConfig { .. } => "ADMIN SET FRONTEND CONFIG",
+        ClusterStatement::NodeConfig(asked) => match (asked.set.is_empty(), asked.brokers) {
+            (true, false) => "ADMIN SHOW BACKEND CONFIG",
+            (true, true) => "ADMIN SHOW BROKER CONFIG",
+            (false, false) => "ADMIN SET BACKEND CONFIG",
+            (false, true) => "ADMIN SET BROKER CONFIG",
+        },
+        ClusterStatement::CleanTrash(_) => "ADMIN CLEAN TRASH",
+        ClusterStatement::ShowFrontends => "SHOW FRONTENDS",
+        ClusterStatement::ShowBackends => "SHOW BACKENDS",
+        ClusterStatement::ShowBrokers => "SHOW BROKER",
+        ClusterStatement::ShowFrontendConfig { .. } => "ADMIN SHOW FRONTEND CONFIG",
+        ClusterStatement::ShowProc(_) => "SHOW PROC",
+        ClusterStatement::ShowReplicaStatus { .. } | ClusterStatement::ShowReplicaDistribution { .. } => {
+            "ADMIN SHOW REPLICA"
+        }
+    }
+}
+
+fn topic_of_database(statement: &DatabaseStatement) -> &'static str {
+    match statement {
+        DatabaseStatement::CreateDatabase { .. } => "CREATE DATABASE",
+        DatabaseStatement::DropDatabase { .. } => "DROP DATABASE",
+        DatabaseStatement::RenameDatabase { .. } | DatabaseStatement::SetDatabase { .. } => "ALTER DATABASE",
+        DatabaseStatement::ShowDatabases { .. } => "SHOW DATABASES",
+        DatabaseStatement::ShowCreateDatabase(_) => "SHOW CREATE DATABASE",
+        DatabaseStatement::ShowTransactions { .. } => "SHOW TRANSACTION",
+    }
+}
+
+fn topic_of_recycle_bin(statement: &RecycleBinStatement) -> &'static str {
+    match statement {
+        RecycleBinStatement::Recover(_) => "RECOVER",
+        RecycleBinStatement::EraseBin { .. } => "DROP CATALOG RECYCLE BIN",
+        RecycleBinStatement::ShowRecycleBin(_) => "SHOW CATALOG RECYCLE BIN",
+    }
+}
+
+fn topic_of_repository(statement: &RepositoryStatement) -> &'static str {
+    match statement {
+        RepositoryStatement::CreateRepository(_) => "CREATE REPOSITORY",
+        RepositoryStatement::AlterRepository { .. } => "ALTER REPOSITORY",
+        RepositoryStatement::DropRepository { .. } => "DROP REPOSITORY",
+        RepositoryStatement::ShowRepositories => "SHOW REPOSITORIES",
+        RepositoryStatement::ShowCreateRepository(_) => "SHOW CREATE REPOSITORY",
+    }
+}
+
+fn topic_of_session(statement: &SessionStatement) -> &'static str {
+    match statement {
+        SessionStatement::Use(_) => "USE",
+        SessionStatement::Set(_) => "SET",
+        SessionStatement::Transaction => "BEGIN",
+        SessionStatement::LockTables(_) | SessionStatement::UnlockTables => "LOCK TABLES",
+        SessionStatement::Kill { .. } => "KILL",
+        SessionStatement::Help(_) => "HELP",
+        SessionStatement::ShowVariables { .. } => "SHOW VARIABLES",
+        SessionStatement::ShowStatus { .. } => "SHOW STATUS",
+        SessionStatement::ShowWarnings => "SHOW WARNINGS",
+        SessionStatement::ShowErrors => "SHOW ERRORS",
+        SessionStatement::ShowProcessList { .. } => "SHOW PROCESSLIST",
+        SessionStatement::ShowEngines => "SHOW ENGINES",
+        SessionStatement::ShowCollation => "SHOW COLLATION",
+        SessionStatement::ShowCharacterSet => "SHOW CHARACTER SET",
+        SessionStatement::ShowEmpty { .. } => "SHOW INDEX",
+    }
+}
+
+fn topic_of_table(statement: &TableStatement) -> &'static str {
+    match statement {
+        TableStatement::CreateTable(_) | TableStatement::CreateLike { .. } => "CREATE TABLE",
+        TableStatement::DropTable { .. } => "DROP TABLE",
+        TableStatement::TruncateTable { .. } => "TRUNCATE TABLE",
+        TableStatement::AlterTable { .. } | TableStatement::AlterTableSet { .. } => "ALTER TABLE",
+        TableStatement::Describe(_) => "DESCRIBE",
+        TableStatement::ShowTables { .. } => "SHOW TABLES",
+        TableStatement::ShowCreateTable(_) => "SHOW CREATE TABLE",
+        TableStatement::ShowColumns { .. } => "SHOW COLUMNS",
+        TableStatement::ShowIndexes { .. } => "SHOW INDEX",
+        TableStatement::ShowPartitions { .. } => "SHOW PARTITIONS",
+        TableStatement::ShowTablets { .. } => "SHOW TABLETS",
+        TableStatement::ShowTablet(_) => "SHOW TABLET",
+        TableStatement::ShowData { .. } => "SHOW DATA",
+        TableStatement::ShowTableStatus { .. } => "SHOW TABLE STATUS",
+        TableStatement::ShowDynamicPartitions(_) => "SHOW DYNAMIC PARTITION TABLES",
+        TableStatement::ShowColumnChanges { .. } => "SHOW ALTER TABLE COLUMN",
+    }
+}
+
+fn topic_of_view(statement: &ViewStatement) -> &'static str {
+    match statement {
+        ViewStatement::CreateView(_) => "CREATE VIEW",
+        ViewStatement::DropView { .. } => "DROP VIEW",
+        ViewStatement::ShowCreateView(_) => "SHOW CREATE VIEW",
+        ViewStatement::ShowViewsOf(_) | ViewStatement::ShowViews { .. } => "SHOW VIEW",
     }
 }

@@ -10,8 +10,11 @@ use crate::exec::context::Context;
 use crate::exec::names::is_system_database;
 use crate::exec::session::Session;
 use crate::meta::state::State;
-use crate::sql::ast::{AccountStatement, GrantOn, Granted, GrantsOf, ObjectName, Show, Statement, TableLock};
-use crate::sql::define_ast::{BinKind, Define, ShowMore, TableChange};
+use crate::sql::ast::{
+    AccountStatement, BackupStatement, BinKind, ClusterStatement, DatabaseStatement, GrantOn, Granted, GrantsOf,
+    ObjectName, RecycleBinStatement, RepositoryStatement, SessionStatement, Statement, TableChange, TableLock,
+    TableStatement, ViewStatement,
+};
 use Privilege::{Admin, Alter, Create, Drop, Grant, Load, Node, Select};
 use std::collections::BTreeSet;
 use std::iter;
@@ -37,80 +40,75 @@ enum Need<'a> {
     SeeDatabase(Option<&'a str>),
     /// To see a table; error 1142.
     SeeTable(&'a ObjectName),
-    /// To be this account, or GRANT on `*.*`; error 1227.
-    Own(&'a AccountName),
     /// What [`account`] says.
     Account(&'a AccountStatement),
 }
 
 /// The table.
-fn need<'a>(statement: &'a Statement) -> Need<'a> {
+fn need(statement: &Statement) -> Need<'_> {
     match statement {
-        Statement::Set(_)
-        | Statement::Transaction
-        | Statement::UnlockTables
-        | Statement::Help(_)
-        // KILL: one's own connections, those of others with ADMIN; the list of connections knows whose they are.
-        | Statement::Kill { .. }
         // SELECT on each table it names.
-        | Statement::Query(_) => Need::Nothing,
-        // What the locks of MySQL are for.
-        Statement::LockTables(locks) => {
-            let need = |lock: &'a TableLock| Need::OnTable(if lock.write { Load } else { Select }, &lock.table);
-            Need::All(locks.iter().map(need).collect())
-        }
-        Statement::Use(name) => Need::SeeDatabase(Some(name)),
-        Statement::CreateDatabase { name, .. } => Need::OnDatabase(Create, Some(name)),
-        Statement::DropDatabase { name, .. } => Need::OnDatabase(Drop, Some(name)),
-        Statement::CreateTable(table) => Need::OnTable(Create, &table.table),
-        Statement::DropTable { table, .. } => Need::OnTable(Drop, table),
-        Statement::TruncateTable { table, .. } => Need::OnTable(Load, table),
-        Statement::AlterTableSet { table, .. } => Need::OnTable(Alter, table),
-        Statement::Define(define) => need_of_definition(define),
-        Statement::Delete(delete) => Need::OnTable(Load, &delete.table),
+        Statement::Query(_) => Need::Nothing,
         // And SELECT on each table that the rows come from.
         Statement::Insert(insert) => Need::OnTable(Load, &insert.table),
-        Statement::Describe(table) => Need::SeeTable(table),
-        Statement::AlterSystem(_) => Need::Global(&[Node]),
-        Statement::CreateRepository(_)
-        | Statement::AlterRepository { .. }
-        | Statement::DropRepository { .. }
-        | Statement::Backup(_)
-        | Statement::Restore(_)
-        | Statement::CancelBackup(_)
-        | Statement::CancelRestore(_)
-        | Statement::DropSnapshot(_)
-        | Statement::CleanTrash(_)
-        | Statement::SetFrontendConfig { .. }
-        | Statement::NodeConfig(_) => Need::Global(&[Admin]),
+        Statement::Delete(delete) => Need::OnTable(Load, &delete.table),
         Statement::Account(statement) => Need::Account(statement),
-        Statement::Show(show) => need_of_show(show),
+        Statement::Backup(statement) => need_of_backup(statement),
+        Statement::Cluster(statement) => need_of_cluster(statement),
+        Statement::Database(statement) => need_of_database(statement),
+        Statement::RecycleBin(statement) => need_of_recycle_bin(statement),
+        Statement::Repository(statement) => need_of_repository(statement),
+        Statement::Session(statement) => need_of_session(statement),
+        Statement::Table(statement) => need_of_table(statement),
+        Statement::View(statement) => need_of_view(statement),
     }
 }
 
-fn need_of_definition(define: &Define) -> Need<'_> {
-    match define {
-        // And the right to see the other one.
-        Define::CreateLike { table, .. } => Need::OnTable(Create, table),
-        // Privileges belong to names: rows that get another one would be read with those of that name.
-        Define::AlterTable { table, change: TableChange::Rename(to) } => {
-            renamed_table(table.database.as_deref(), &table.name, to)
-        }
-        Define::AlterTable { table, change: TableChange::Replace { with, .. } } => {
-            let on_other = Need::OnName(Alter, table.database.as_deref(), with);
-            Need::All(vec![Need::OnTable(Alter, table), on_other, Need::ReadAlike(table, with)])
-        }
-        Define::AlterTable { table, .. } => Need::OnTable(Alter, table),
-        Define::RenameDatabase { name, to } => renamed_database(name, to),
-        Define::SetDatabase { name, .. } => Need::OnDatabase(Alter, Some(name)),
-        // And SELECT on each table that it reads.
-        Define::CreateView(create) if create.alter => Need::OnTable(Alter, &create.view),
-        Define::CreateView(create) if create.or_replace => {
-            Need::All(vec![Need::OnTable(Create, &create.view), Need::OnTable(Drop, &create.view)])
-        }
-        Define::CreateView(create) => Need::OnTable(Create, &create.view),
-        Define::DropView { view, .. } => Need::OnTable(Drop, view),
-        Define::Recover(recover) => match (&recover.kind, &recover.table) {
+fn need_of_backup(statement: &BackupStatement) -> Need<'_> {
+    match statement {
+        BackupStatement::Backup(_)
+        | BackupStatement::Restore(_)
+        | BackupStatement::CancelBackup(_)
+        | BackupStatement::CancelRestore(_)
+        | BackupStatement::DropSnapshot(_)
+        | BackupStatement::ShowBackup { .. }
+        | BackupStatement::ShowRestore { .. }
+        | BackupStatement::ShowSnapshot { .. } => Need::Global(&[Admin]),
+    }
+}
+
+fn need_of_cluster(statement: &ClusterStatement) -> Need<'_> {
+    match statement {
+        ClusterStatement::AlterSystem(_) => Need::Global(&[Node]),
+        ClusterStatement::SetFrontendConfig { .. }
+        | ClusterStatement::NodeConfig(_)
+        | ClusterStatement::CleanTrash(_)
+        | ClusterStatement::ShowFrontendConfig { .. }
+        | ClusterStatement::ShowReplicaStatus { .. }
+        | ClusterStatement::ShowReplicaDistribution { .. } => Need::Global(&[Admin]),
+        ClusterStatement::ShowFrontends
+        | ClusterStatement::ShowBackends
+        | ClusterStatement::ShowBrokers
+        | ClusterStatement::ShowProc(_) => Need::Global(&[Admin, Node]),
+    }
+}
+
+fn need_of_database(statement: &DatabaseStatement) -> Need<'_> {
+    match statement {
+        DatabaseStatement::CreateDatabase { name, .. } => Need::OnDatabase(Create, Some(name)),
+        DatabaseStatement::DropDatabase { name, .. } => Need::OnDatabase(Drop, Some(name)),
+        DatabaseStatement::RenameDatabase { name, to } => renamed_database(name, to),
+        DatabaseStatement::SetDatabase { name, .. } => Need::OnDatabase(Alter, Some(name)),
+        // Lists only what the user may see.
+        DatabaseStatement::ShowDatabases { .. } => Need::Nothing,
+        DatabaseStatement::ShowCreateDatabase(name) => Need::SeeDatabase(Some(name)),
+        DatabaseStatement::ShowTransactions { database, .. } => Need::SeeDatabase(database.as_deref()),
+    }
+}
+
+fn need_of_recycle_bin(statement: &RecycleBinStatement) -> Need<'_> {
+    match statement {
+        RecycleBinStatement::Recover(recover) => match (&recover.kind, &recover.table) {
             (BinKind::Partition, Some(table)) => Need::OnTable(Create, table),
             (BinKind::Table, _) => {
                 let database = recover.database.as_deref();
@@ -122,7 +120,93 @@ fn need_of_definition(define: &Define) -> Need<'_> {
                 Need::All(iter::once(Need::OnDatabase(Create, Some(&recover.name))).chain(renamed).collect())
             }
         },
-        Define::EraseBin { .. } => Need::Global(&[Admin]),
+        RecycleBinStatement::EraseBin { .. } | RecycleBinStatement::ShowRecycleBin(_) => Need::Global(&[Admin]),
+    }
+}
+
+fn need_of_repository(statement: &RepositoryStatement) -> Need<'_> {
+    match statement {
+        RepositoryStatement::CreateRepository(_)
+        | RepositoryStatement::AlterRepository { .. }
+        | RepositoryStatement::DropRepository { .. }
+        | RepositoryStatement::ShowRepositories
+        | RepositoryStatement::ShowCreateRepository(_) => Need::Global(&[Admin]),
+    }
+}
+
+fn need_of_session<'a>(statement: &'a SessionStatement) -> Need<'a> {
+    match statement {
+        SessionStatement::Use(name) => Need::SeeDatabase(Some(name)),
+        SessionStatement::Set(_)
+        | SessionStatement::Transaction
+        | SessionStatement::UnlockTables
+        | SessionStatement::Help(_)
+        | SessionStatement::ShowVariables { .. }
+        | SessionStatement::ShowStatus { .. }
+        | SessionStatement::ShowWarnings
+        | SessionStatement::ShowErrors
+        | SessionStatement::ShowEngines
+        | SessionStatement::ShowCollation
+        | SessionStatement::ShowCharacterSet
+        | SessionStatement::ShowEmpty { .. } => Need::Nothing,
+        // What the locks of MySQL are for.
+        SessionStatement::LockTables(locks) => {
+            let need = |lock: &'a TableLock| Need::OnTable(if lock.write { Load } else { Select }, &lock.table);
+            Need::All(locks.iter().map(need).collect())
+        }
+        // KILL: one's own connections, those of others with ADMIN; the list of connections knows whose they are.
+        SessionStatement::Kill { .. } => Need::Nothing,
+        // Lists only what the user may see.
+        SessionStatement::ShowProcessList { .. } => Need::Nothing,
+    }
+}
+
+fn need_of_table(statement: &TableStatement) -> Need<'_> {
+    match statement {
+        TableStatement::CreateTable(table) => Need::OnTable(Create, &table.table),
+        // And the right to see the other one.
+        TableStatement::CreateLike { table, .. } => Need::OnTable(Create, table),
+        TableStatement::DropTable { table, .. } => Need::OnTable(Drop, table),
+        TableStatement::TruncateTable { table, .. } => Need::OnTable(Load, table),
+        // Privileges belong to names: rows that get another one would be read with those of that name.
+        TableStatement::AlterTable { table, change: TableChange::Rename(to) } => {
+            renamed_table(table.database.as_deref(), &table.name, to)
+        }
+        TableStatement::AlterTable { table, change: TableChange::Replace { with, .. } } => {
+            let on_other = Need::OnName(Alter, table.database.as_deref(), with);
+            Need::All(vec![Need::OnTable(Alter, table), on_other, Need::ReadAlike(table, with)])
+        }
+        TableStatement::AlterTable { table, .. } => Need::OnTable(Alter, table),
+        TableStatement::AlterTableSet { table, .. } => Need::OnTable(Alter, table),
+        TableStatement::Describe(table)
+        | TableStatement::ShowCreateTable(table)
+        | TableStatement::ShowColumns { table, .. }
+        | TableStatement::ShowPartitions { table, .. }
+        | TableStatement::ShowTablets { table, .. } => Need::SeeTable(table),
+        TableStatement::ShowTables { database, .. }
+        | TableStatement::ShowTableStatus { database, .. }
+        | TableStatement::ShowDynamicPartitions(database)
+        | TableStatement::ShowColumnChanges { database, .. } => Need::SeeDatabase(database.as_deref()),
+        TableStatement::ShowIndexes { table: name, .. } => Need::SeeTable(name),
+        TableStatement::ShowTablet(_) => Need::Global(&[Admin]),
+        TableStatement::ShowData { table, .. } => match table {
+            Some(table) => Need::SeeTable(table),
+            None => Need::SeeDatabase(None),
+        },
+    }
+}
+
+fn need_of_view(statement: &ViewStatement) -> Need<'_> {
+    match statement {
+        // And SELECT on each table that it reads.
+        ViewStatement::CreateView(create) if create.alter => Need::OnTable(Alter, &create.view),
+        ViewStatement::CreateView(create) if create.or_replace => {
+            Need::All(vec![Need::OnTable(Create, &create.view), Need::OnTable(Drop, &create.view)])
+        }
+        ViewStatement::CreateView(create) => Need::OnTable(Create, &create.view),
+        ViewStatement::DropView { view, .. } => Need::OnTable(Drop, view),
+        ViewStatement::ShowCreateView(name) | ViewStatement::ShowViewsOf(name) => Need::SeeTable(name),
+        ViewStatement::ShowViews { database, .. } => Need::SeeDatabase(database.as_deref()),
     }
 }
 
@@ -134,62 +218,6 @@ fn renamed_table<'a>(database: Option<&'a str>, name: &'a str, to: &'a str) -> N
 fn renamed_database<'a>(name: &'a str, to: &'a str) -> Need<'a> {
     let on_old = |privilege| Need::OnDatabase(privilege, Some(name));
     Need::All(vec![on_old(Alter), on_old(Drop), Need::OnDatabase(Create, Some(to))])
-}
-
-fn need_of_more(more: &ShowMore) -> Need<'_> {
-    match more {
-        ShowMore::RecycleBin(_) | ShowMore::ReplicaStatus { .. } | ShowMore::ReplicaDistribution { .. } => {
-            Need::Global(&[Admin])
-        }
-        ShowMore::Proc(_) => Need::Global(&[Admin, Node]),
-        ShowMore::DynamicPartitions(database)
-        | ShowMore::Views { database, .. }
-        | ShowMore::Transactions { database, .. }
-        | ShowMore::ColumnChanges { database, .. }
-        | ShowMore::TableStatus { database, .. } => Need::SeeDatabase(database.as_deref()),
-        ShowMore::CreateView(name) | ShowMore::ViewsOf(name) | ShowMore::Indexes { table: name, .. } => {
-            Need::SeeTable(name)
-        }
-        ShowMore::Data { table, .. } => match table {
-            Some(table) => Need::SeeTable(table),
-            None => Need::SeeDatabase(None),
-        },
-    }
-}
-
-fn need_of_show(show: &Show) -> Need<'_> {
-    match show {
-        // Lists of what one may see.
-        Show::Databases { .. }
-        | Show::ProcessList { .. }
-        | Show::Grants(GrantsOf::Own)
-        // About the session, or the same for everybody.
-        | Show::Variables { .. }
-        | Show::Status { .. }
-        | Show::Warnings
-        | Show::Errors
-        | Show::Engines
-        | Show::Collation
-        | Show::CharacterSet
-        | Show::Empty { .. } => Need::Nothing,
-        Show::Tables { database, .. } => Need::SeeDatabase(database.as_deref()),
-        Show::CreateDatabase(name) => Need::SeeDatabase(Some(name)),
-        Show::More(more) => need_of_more(more),
-        Show::CreateTable(table)
-        | Show::Columns { table, .. }
-        | Show::Partitions { table, .. }
-        | Show::Tablets { table, .. } => Need::SeeTable(table),
-        Show::Frontends | Show::Backends | Show::Brokers => Need::Global(&[Admin, Node]),
-        Show::Repositories
-        | Show::CreateRepository(_)
-        | Show::Backup { .. }
-        | Show::Restore { .. }
-        | Show::Snapshot { .. }
-        | Show::Tablet(_)
-        | Show::FrontendConfig { .. } => Need::Global(&[Admin]),
-        Show::Grants(GrantsOf::User(name)) => Need::Own(name),
-        Show::Grants(GrantsOf::All) | Show::Roles => Need::Global(&[Grant]),
-    }
 }
 
 /// Refuse a statement for which the user of the session lacks a privilege.
@@ -250,8 +278,6 @@ fn meets(state: &State, rights: &Rights<'_>, (who, current): (&Who, Option<&str>
             }
             _ => Ok(()),
         },
-        Need::Own(name) if is_own(state, who, name) => Ok(()),
-        Need::Own(_) => global(rights, &[Grant]),
         Need::Account(statement) => account(state, rights, (who, current), statement),
     }
 }
@@ -315,6 +341,11 @@ fn account(
                 global(rights, &[Node])?;
             }
             hand_on(state, rights, what, current)
+        }
+        AccountStatement::ShowGrants(GrantsOf::Own) => Ok(()),
+        AccountStatement::ShowGrants(GrantsOf::User(name)) if is_own(state, who, name) => Ok(()),
+        AccountStatement::ShowGrants(GrantsOf::User(_) | GrantsOf::All) | AccountStatement::ShowRoles => {
+            global(rights, &[Grant])
         }
     }
 }

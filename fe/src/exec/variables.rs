@@ -377,6 +377,7 @@ pub fn autocommit_is_off(session: &Session) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sql::ast::{SessionStatement, Statement};
 
     fn session(pairs: &[(&str, &str)]) -> Result<Session> {
         let mut session = Session::new(1, "root", "h");
@@ -515,7 +516,9 @@ mod tests {
             ("SET NAMES binary", None),
             ("SET NAMES DEFAULT", None),
         ] {
-            let Ok(crate::sql::ast::Statement::Set(assignments)) = crate::sql::parse(sql) else { panic!("{sql}") };
+            let Ok(Statement::Session(SessionStatement::Set(assignments))) = crate::sql::parse(sql) else {
+                panic!("{sql}")
+            };
             let mut session = Session::new(1, "root", "h");
             set(&mut session, &assignments).unwrap();
             let found = warnings(&session, &assignments);

@@ -25,7 +25,7 @@ use crate::error::{Error, Result};
 use crate::exec::{self, Answer, Context, Session, Unclear, privilege};
 use crate::limits;
 use crate::raft::Leader;
-use crate::sql::ast::Statement;
+use crate::sql::ast::{SessionStatement, Statement, TableStatement};
 use coffer_mysql::Column;
 use patience::Patience;
 use place::Place;
@@ -86,27 +86,30 @@ async fn catch_up(context: &Context, session: &Session) -> Result<()> {
 /// when it runs; so it does, unless it changes something.
 pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Result<Vec<Column>> {
     let statement = exec::query::parse(text).await?;
-    match &statement {
-        Statement::Query(query) => {
-            if place::of(&statement) == Place::Reader {
-                catch_up(context, session).await?;
-            }
-            exec::columns(context, session, query).await
+    if let Statement::Query(query) = &statement {
+        if place::of(&statement) == Place::Reader {
+            catch_up(context, session).await?;
         }
-        Statement::Show(_) | Statement::Describe(_) | Statement::Help(_) => {
-            match run(context, session, text, statement).await? {
-                Answer::Rows(set) => Ok(set.columns.into_iter().map(Column::text).collect()),
-                Answer::Stream(query) => Ok(query.columns),
-                Answer::Done(_) => Ok(Vec::new()),
-            }
-        }
-        _ => Ok(Vec::new()),
+        return exec::columns(context, session, query).await;
+    }
+    let has_rows = statement.is_show()
+        || matches!(
+            statement,
+            Statement::Table(TableStatement::Describe(_)) | Statement::Session(SessionStatement::Help(_))
+        );
+    if !has_rows {
+        return Ok(Vec::new());
+    }
+    match run(context, session, text, statement).await? {
+        Answer::Rows(set) => Ok(set.columns.into_iter().map(Column::text).collect()),
+        Answer::Stream(query) => Ok(query.columns),
+        Answer::Done(_) => Ok(Vec::new()),
     }
 }
 
 /// USE as a command of the protocol.
 pub async fn use_database(context: &Context, session: &mut Session, name: &str) -> Result<()> {
-    run(context, session, "", Statement::Use(name.to_owned())).await.map(drop)
+    run(context, session, "", Statement::Session(SessionStatement::Use(name.to_owned()))).await.map(drop)
 }
 
 /// A statement is checked where it was taken. The right that is missing may be one that this frontend has not heard of yet.

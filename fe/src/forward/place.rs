@@ -3,7 +3,10 @@
 use crate::exec::Session;
 use crate::exec::settings::are_own;
 use crate::exec::variables::CONSISTENT_READS;
-use crate::sql::ast::{Show, Statement};
+use crate::sql::ast::{
+    AccountStatement, BackupStatement, ClusterStatement, DatabaseStatement, RecycleBinStatement, RepositoryStatement,
+    SessionStatement, Statement, TableStatement, ViewStatement,
+};
 
 /// Where a statement runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,41 +25,146 @@ pub(super) enum Place {
 
 pub(super) fn of(statement: &Statement) -> Place {
     match statement {
-        Statement::Set(_) | Statement::Transaction | Statement::UnlockTables | Statement::Help(_) => Place::Here,
-        Statement::Kill { .. } => Place::Connections,
-        Statement::SetFrontendConfig { options, .. } if are_own(options) => Place::Here,
         // What names no table needs no catalog: drivers ask for variables before anything else.
         Statement::Query(sql) if !sql.to_ascii_uppercase().contains("FROM") => Place::Here,
-        Statement::Use(_)
-        | Statement::Describe(_)
-        | Statement::Query(_)
-        | Statement::LockTables(_)
-        | Statement::NodeConfig(_) => Place::Reader,
-        Statement::Show(show) => of_show(show),
-        _ => Place::Leader,
+        Statement::Query(_) => Place::Reader,
+        Statement::Insert(_) | Statement::Delete(_) => Place::Leader,
+        Statement::Account(statement) => of_account(statement),
+        Statement::Backup(statement) => of_backup(statement),
+        Statement::Cluster(statement) => of_cluster(statement),
+        Statement::Database(statement) => of_database(statement),
+        Statement::RecycleBin(statement) => of_recycle_bin(statement),
+        Statement::Repository(statement) => of_repository(statement),
+        Statement::Session(statement) => of_session(statement),
+        Statement::Table(statement) => of_table(statement),
+        Statement::View(statement) => of_view(statement),
     }
 }
 
-fn of_show(show: &Show) -> Place {
-    match show {
-        Show::Variables { .. }
-        | Show::Status { .. }
-        | Show::Warnings
-        | Show::Errors
-        | Show::Engines
-        | Show::Collation
-        | Show::CharacterSet
-        | Show::Empty { .. }
+fn of_account(statement: &AccountStatement) -> Place {
+    match statement {
+        AccountStatement::CreateUser { .. }
+        | AccountStatement::AlterUser { .. }
+        | AccountStatement::DropUser { .. }
+        | AccountStatement::SetPassword { .. }
+        | AccountStatement::CreateRole { .. }
+        | AccountStatement::DropRole { .. }
+        | AccountStatement::Grant { .. }
+        | AccountStatement::Revoke { .. }
+        | AccountStatement::ShowGrants(_)
+        | AccountStatement::ShowRoles => Place::Leader,
+    }
+}
+
+fn of_backup(statement: &BackupStatement) -> Place {
+    match statement {
+        BackupStatement::Backup(_)
+        | BackupStatement::Restore(_)
+        | BackupStatement::CancelBackup(_)
+        | BackupStatement::CancelRestore(_)
+        | BackupStatement::DropSnapshot(_)
+        | BackupStatement::ShowBackup { .. }
+        | BackupStatement::ShowRestore { .. }
+        | BackupStatement::ShowSnapshot { .. } => Place::Leader,
+    }
+}
+
+fn of_cluster(statement: &ClusterStatement) -> Place {
+    match statement {
+        ClusterStatement::AlterSystem(_)
+        | ClusterStatement::CleanTrash(_)
+        | ClusterStatement::ShowBackends
+        | ClusterStatement::ShowBrokers
+        | ClusterStatement::ShowProc(_)
+        | ClusterStatement::ShowReplicaStatus { .. }
+        | ClusterStatement::ShowReplicaDistribution { .. } => Place::Leader,
+        ClusterStatement::SetFrontendConfig { options, .. } if are_own(options) => Place::Here,
+        ClusterStatement::SetFrontendConfig { .. } => Place::Leader,
+        ClusterStatement::NodeConfig(_) => Place::Reader,
         // Asks every frontend itself, and must work without a leader.
-        | Show::Frontends => Place::Here,
-        Show::ProcessList { .. } => Place::Connections,
-        Show::FrontendConfig { .. } => Place::HereAndLeader,
-        Show::Databases { .. }
-        | Show::Tables { .. }
-        | Show::CreateTable(_)
-        | Show::CreateDatabase(_)
-        | Show::Columns { .. } => Place::Reader,
-        _ => Place::Leader,
+        ClusterStatement::ShowFrontends => Place::Here,
+        ClusterStatement::ShowFrontendConfig { .. } => Place::HereAndLeader,
+    }
+}
+
+fn of_database(statement: &DatabaseStatement) -> Place {
+    match statement {
+        DatabaseStatement::CreateDatabase { .. }
+        | DatabaseStatement::DropDatabase { .. }
+        | DatabaseStatement::RenameDatabase { .. }
+        | DatabaseStatement::SetDatabase { .. }
+        | DatabaseStatement::ShowTransactions { .. } => Place::Leader,
+        DatabaseStatement::ShowDatabases { .. } | DatabaseStatement::ShowCreateDatabase(_) => Place::Reader,
+    }
+}
+
+fn of_recycle_bin(statement: &RecycleBinStatement) -> Place {
+    match statement {
+        RecycleBinStatement::Recover(_)
+        | RecycleBinStatement::EraseBin { .. }
+        | RecycleBinStatement::ShowRecycleBin(_) => Place::Leader,
+    }
+}
+
+fn of_repository(statement: &RepositoryStatement) -> Place {
+    match statement {
+        RepositoryStatement::CreateRepository(_)
+        | RepositoryStatement::AlterRepository { .. }
+        | RepositoryStatement::DropRepository { .. }
+        | RepositoryStatement::ShowRepositories
+        | RepositoryStatement::ShowCreateRepository(_) => Place::Leader,
+    }
+}
+
+fn of_session(statement: &SessionStatement) -> Place {
+    match statement {
+        SessionStatement::Use(_) | SessionStatement::LockTables(_) => Place::Reader,
+        SessionStatement::Set(_)
+        | SessionStatement::Transaction
+        | SessionStatement::UnlockTables
+        | SessionStatement::Help(_)
+        | SessionStatement::ShowVariables { .. }
+        | SessionStatement::ShowStatus { .. }
+        | SessionStatement::ShowWarnings
+        | SessionStatement::ShowErrors
+        | SessionStatement::ShowEngines
+        | SessionStatement::ShowCollation
+        | SessionStatement::ShowCharacterSet
+        | SessionStatement::ShowEmpty { .. } => Place::Here,
+        SessionStatement::Kill { .. } | SessionStatement::ShowProcessList { .. } => Place::Connections,
+    }
+}
+
+fn of_table(statement: &TableStatement) -> Place {
+    match statement {
+        TableStatement::CreateTable(_)
+        | TableStatement::CreateLike { .. }
+        | TableStatement::DropTable { .. }
+        | TableStatement::TruncateTable { .. }
+        | TableStatement::AlterTable { .. }
+        | TableStatement::AlterTableSet { .. }
+        | TableStatement::ShowIndexes { .. }
+        | TableStatement::ShowPartitions { .. }
+        | TableStatement::ShowTablets { .. }
+        | TableStatement::ShowTablet(_)
+        | TableStatement::ShowData { .. }
+        | TableStatement::ShowTableStatus { .. }
+        | TableStatement::ShowDynamicPartitions(_)
+        | TableStatement::ShowColumnChanges { .. } => Place::Leader,
+        TableStatement::Describe(_)
+        | TableStatement::ShowTables { .. }
+        | TableStatement::ShowCreateTable(_)
+        | TableStatement::ShowColumns { .. } => Place::Reader,
+    }
+}
+
+fn of_view(statement: &ViewStatement) -> Place {
+    match statement {
+        ViewStatement::CreateView(_)
+        | ViewStatement::DropView { .. }
+        | ViewStatement::ShowCreateView(_)
+        | ViewStatement::ShowViewsOf(_)
+        | ViewStatement::ShowViews { .. } => Place::Leader,
     }
 }
 
@@ -67,7 +175,7 @@ pub(super) fn is_repeatable(statement: &Statement) -> bool {
 
 /// Whether it changes something, or may; of those that run at the leader.
 pub(super) fn changes(statement: &Statement) -> bool {
-    !matches!(statement, Statement::Show(_))
+    !statement.is_show()
 }
 
 /// Whether reads of this session wait until they see everything acknowledged before.

@@ -11,7 +11,7 @@ use crate::limits;
 use crate::metrics::Metrics;
 use crate::query::QueryStream;
 use crate::sql;
-use crate::sql::ast::{ObjectName, Show, Statement};
+use crate::sql::ast::{ObjectName, SessionStatement, Statement};
 use async_trait::async_trait;
 use coffer_mysql::{Column, ColumnType, Prepared, Reply, Row, ServerError, Value, params};
 use futures::StreamExt;
@@ -105,7 +105,7 @@ impl Conversation {
                 return Err(error);
             }
         };
-        if !matches!(statement, Statement::Show(Show::Warnings | Show::Errors)) {
+        if !matches!(statement, Statement::Session(SessionStatement::ShowWarnings | SessionStatement::ShowErrors)) {
             self.session.warnings.clear();
             self.session.error = None;
         }

@@ -1,6 +1,6 @@
 //! Users, roles, GRANT and REVOKE, SHOW GRANTS.
 
-use super::ast::{AccountStatement, GrantOn, Granted, GrantsOf, ObjectName, Show, Statement};
+use super::ast::{AccountStatement, GrantOn, Granted, GrantsOf, ObjectName, Statement};
 use super::cursor::Cursor;
 use crate::account::{ANY_HOST, AccountName, Grantee, NewPassword, Privilege, check_name};
 use crate::error::{Error, Result};
@@ -308,17 +308,17 @@ fn grantee(cursor: &mut Cursor<'_>, what: &Granted) -> Result<Grantee> {
 }
 
 /// SHOW GRANTS [FOR user], SHOW ALL GRANTS, SHOW ROLES.
-pub(super) fn show(cursor: &mut Cursor<'_>) -> Result<Option<Show>> {
+pub(super) fn show(cursor: &mut Cursor<'_>) -> Result<Option<AccountStatement>> {
     Ok(Some(if cursor.eat_all(&["ALL", "GRANTS"]) {
-        Show::Grants(GrantsOf::All)
+        AccountStatement::ShowGrants(GrantsOf::All)
     } else if cursor.eat("GRANTS") {
         if cursor.eat("FOR") {
-            Show::Grants(optional_current_user(cursor)?.map_or(GrantsOf::Own, GrantsOf::User))
+            AccountStatement::ShowGrants(optional_current_user(cursor)?.map_or(GrantsOf::Own, GrantsOf::User))
         } else {
-            Show::Grants(GrantsOf::Own)
+            AccountStatement::ShowGrants(GrantsOf::Own)
         }
     } else if cursor.eat("ROLES") {
-        Show::Roles
+        AccountStatement::ShowRoles
     } else {
         return Ok(None);
     }))

@@ -1,14 +1,102 @@
-//! ALTER TABLE: columns, indexes, keys, and a table that takes the place of another.
+//! ALTER TABLE, and the INDEX statements that stand for it.
 
-use super::ast::{Index, ObjectName};
+use super::ast::{
+    AddPartitions, ColumnChange, Index, ObjectName, Place, Properties, Statement, TableChange, TableStatement,
+};
 use super::cursor::Cursor;
-use super::define_ast::{ColumnChange, Define, Place, TableChange};
 use super::{create_table, names};
 use crate::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
+/// Behind ALTER TABLE.
+pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let table: ObjectName = cursor.object_name("a table name")?;
+    if cursor.eat("SET") {
+        let properties: Properties = cursor.properties()?;
+        if properties.is_empty() {
+            return Err(cursor.expected("a property"));
+        }
+        return Ok(Statement::Table(TableStatement::AlterTableSet { table, properties }));
+    }
+    let change = if let Some(change) = schema_change(cursor)? {
+        change
+    } else if cursor.eat_all(&["ADD", "PARTITION"]) || cursor.eat_all(&["ADD", "PARTITIONS"]) {
+        add_partitions(cursor)?
+    } else if cursor.eat_all(&["DROP", "PARTITION"]) {
+        let if_exists = cursor.if_exists();
+        let name = cursor.name("a partition name")?;
+        TableChange::DropPartition { name, if_exists, force: cursor.eat("FORCE") }
+    } else if cursor.eat_all(&["MODIFY", "PARTITION"]) {
+        modify_partitions(cursor)?
+    } else if cursor.eat_all(&["RENAME", "PARTITION"]) {
+        let name = cursor.name("a partition name")?;
+        let to = cursor.name("a partition name")?;
+        names::check_partition(&to)?;
+        TableChange::RenamePartition { name, to }
+    } else if cursor.is("RENAME") && !cursor.is_nth(1, "ROLLUP") && !cursor.is_nth(1, "COLUMN") {
+        cursor.skip();
+        cursor.eat_one_of(&["TO", "AS"]);
+        let to = cursor.name("a table name")?;
+        names::check_table(&to)?;
+        TableChange::Rename(to)
+    } else {
+        return Err(refuse(cursor));
+    };
+    if *cursor.peek() == Token::Comma {
+        return Err(Error::not_supported("several changes in one ALTER TABLE are not supported: make them one by one"));
+    }
+    Ok(Statement::Table(TableStatement::AlterTable { table, change }))
+}
+
+fn refuse(cursor: &Cursor<'_>) -> Error {
+    let others =
+        ["ADD", "DROP", "MODIFY", "RENAME", "REPLACE", "ORDER", "ENABLE", "CHANGE", "COMMENT", "CREATE", "ALTER"];
+    if cursor.is_one_of(&others) {
+        let words: Vec<String> = (0..2).filter_map(|n| cursor.nth_word(n)).map(str::to_ascii_uppercase).collect();
+        return Error::not_supported(format!("ALTER TABLE ... {} is not supported", words.join(" ")));
+    }
+    cursor.expected("SET, ADD PARTITION, DROP PARTITION or RENAME")
+}
+
+/// Behind MODIFY PARTITION.
+fn modify_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
+    let all = [Token::LParen, Token::Mul, Token::RParen];
+    let names = if all.iter().enumerate().all(|(at, token)| cursor.nth(at) == token) {
+        all.iter().for_each(|_| cursor.skip());
+        Vec::new()
+    } else if *cursor.peek() == Token::LParen {
+        cursor.names("a partition name")?
+    } else {
+        vec![cursor.name("a partition name")?]
+    };
+    cursor.need("SET")?;
+    let properties: Properties = cursor.properties()?;
+    if properties.is_empty() {
+        return Err(cursor.expected("a property"));
+    }
+    Ok(TableChange::ModifyPartitions { names, properties })
+}
+
+/// Behind ADD PARTITION.
+fn add_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
+    let if_not_exists = cursor.is("IF");
+    let partition = create_table::partition_after_word(cursor)?;
+    let (mut bucket_columns, mut buckets) = (None, None);
+    if cursor.eat_all(&["DISTRIBUTED", "BY"]) {
+        if cursor.need_one_of(&["HASH", "RANDOM"])? == "HASH" {
+            bucket_columns = Some(cursor.names("a column name")?);
+        } else {
+            bucket_columns = Some(Vec::new());
+        }
+        if cursor.eat("BUCKETS") && !cursor.eat("AUTO") {
+            buckets = Some(cursor.number("a number of buckets")?);
+        }
+    }
+    Ok(TableChange::AddPartitions(AddPartitions { partition, if_not_exists, bucket_columns, buckets }))
+}
+
 /// Behind ALTER TABLE name; `None` when something else stands here.
-pub(super) fn change(cursor: &mut Cursor<'_>) -> Result<Option<TableChange>> {
+fn schema_change(cursor: &mut Cursor<'_>) -> Result<Option<TableChange>> {
     if cursor.is_one_of(&["ADD", "DROP", "MODIFY", "RENAME"]) && cursor.is_nth(1, "COLUMN") {
         let changes = cursor.list(column_changes)?;
         return Ok(Some(TableChange::Columns(changes.into_iter().flatten().collect())));
@@ -98,7 +186,7 @@ fn replace(cursor: &mut Cursor<'_>) -> Result<TableChange> {
 
 /// `CREATE INDEX [IF NOT EXISTS] name ON table (columns) ...`, `DROP INDEX [IF EXISTS] name ON table` and `BUILD INDEX name ON
 /// table`: other words for the same; `None` when something else stands here.
-pub(super) fn index_statement(cursor: &mut Cursor<'_>) -> Result<Option<Define>> {
+pub(super) fn index_statement(cursor: &mut Cursor<'_>) -> Result<Option<Statement>> {
     let on = |cursor: &mut Cursor<'_>| -> Result<(String, ObjectName)> {
         let name = cursor.name("an index name")?;
         cursor.need("ON")?;
@@ -120,5 +208,5 @@ pub(super) fn index_statement(cursor: &mut Cursor<'_>) -> Result<Option<Define>>
     } else {
         return Ok(None);
     };
-    Ok(Some(Define::AlterTable { table, change }))
+    Ok(Some(Statement::Table(TableStatement::AlterTable { table, change })))
 }

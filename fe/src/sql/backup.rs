@@ -1,6 +1,8 @@
 //! BACKUP, RESTORE, and cancelling them.
 
-use super::ast::{Backup, Cancel, DropSnapshot, ObjectName, Objects, Restore, RowOperator, Statement, TableRef};
+use super::ast::{
+    Backup, BackupStatement, Cancel, DropSnapshot, ObjectName, Objects, Restore, RowOperator, Statement, TableRef,
+};
 use super::cursor::Cursor;
 use super::names;
 use crate::error::{Error, Result};
@@ -20,7 +22,7 @@ pub(super) fn backup(cursor: &mut Cursor<'_>) -> Result<Statement> {
         return Err(Error::invalid(format!("Can not set alias for table in Backup Command: {}", table.table)));
     }
     let properties = cursor.optional_properties()?;
-    Ok(Statement::Backup(Backup { label, repository, objects, properties }))
+    Ok(Statement::Backup(BackupStatement::Backup(Backup { label, repository, objects, properties })))
 }
 
 /// `RESTORE SNAPSHOT [db.]label FROM repo [DATABASE db [AS other]] [{ON | EXCLUDE} (tables)] [PROPERTIES (...)]`.
@@ -41,7 +43,7 @@ pub(super) fn restore(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let objects = objects(cursor)?;
     check_aliases(&objects)?;
     let properties = cursor.optional_properties()?;
-    Ok(Statement::Restore(Restore { label, source, repository, objects, properties }))
+    Ok(Statement::Backup(BackupStatement::Restore(Restore { label, source, repository, objects, properties })))
 }
 
 /// A label whose database stands elsewhere in the statement.
@@ -70,9 +72,9 @@ fn refuse_scope(cursor: &Cursor<'_>, statement: &str) -> Result<()> {
 /// `CANCEL {BACKUP | RESTORE} [{FROM | IN} db] [WHERE LABEL {= | LIKE} "x"]`.
 pub(super) fn cancel(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let kind = if cursor.eat_all(&["CANCEL", "BACKUP"]) {
-        Statement::CancelBackup
+        BackupStatement::CancelBackup
     } else if cursor.eat_all(&["CANCEL", "RESTORE"]) {
-        Statement::CancelRestore
+        BackupStatement::CancelRestore
     } else {
         return Err(super::known::refuse(cursor));
     };
@@ -86,7 +88,7 @@ pub(super) fn cancel(cursor: &mut Cursor<'_>) -> Result<Statement> {
         });
         label = Some(condition.ok_or(place)?);
     }
-    Ok(kind(Cancel { database, label }))
+    Ok(Statement::Backup(kind(Cancel { database, label })))
 }
 
 /// `DROP SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`, behind DROP.
@@ -106,7 +108,7 @@ pub(super) fn drop_snapshot(cursor: &mut Cursor<'_>) -> Result<Statement> {
         cursor.need_token(&Token::Eq)?;
         timestamp = Some(cursor.string("a quoted timestamp")?);
     }
-    Ok(Statement::DropSnapshot(DropSnapshot { label: label.name, repository, timestamp }))
+    Ok(Statement::Backup(BackupStatement::DropSnapshot(DropSnapshot { label: label.name, repository, timestamp })))
 }
 
 fn label(cursor: &mut Cursor<'_>) -> Result<ObjectName> {

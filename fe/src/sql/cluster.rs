@@ -1,6 +1,6 @@
 //! ALTER SYSTEM: who belongs to the cluster.
 
-use super::ast::{AlterSystem, Statement};
+use super::ast::{AlterSystem, ClusterStatement, Statement};
 use super::cursor::Cursor;
 use super::{known, names};
 use crate::error::{Error, Result};
@@ -41,12 +41,12 @@ pub(super) fn alter_system(cursor: &mut Cursor<'_>) -> Result<Statement> {
     } else {
         return Err(known::refuse_after("ALTER SYSTEM", cursor));
     };
-    Ok(Statement::AlterSystem(change))
+    Ok(Statement::Cluster(ClusterStatement::AlterSystem(change)))
 }
 
 /// Behind CANCEL DECOMMISSION BACKEND.
 pub(super) fn cancel_decommission(cursor: &mut Cursor<'_>) -> Result<Statement> {
-    Ok(Statement::AlterSystem(AlterSystem::CancelDecommission(backends(cursor)?)))
+    Ok(Statement::Cluster(ClusterStatement::AlterSystem(AlterSystem::CancelDecommission(backends(cursor)?))))
 }
 
 /// `name ["host:port" [, ...]] SET (...)`.

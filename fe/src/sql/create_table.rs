@@ -2,9 +2,9 @@
 
 use super::ast::{
     BoundText, CreateTable, Index, PartitionBy, PartitionDef, PartitionValues, Properties, Statement, StepUnit,
+    TableStatement,
 };
 use super::cursor::Cursor;
-use super::define_ast::Define;
 use super::{names, types};
 use crate::error::{Error, Result, number};
 use coffer_table::{Aggregate, Column, ColumnType, Model};
@@ -48,7 +48,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
         if cursor.is("WITH") {
             return Err(not_supported("WITH ROLLUP"));
         }
-        return Ok(Statement::Define(Define::CreateLike { table, if_not_exists, like }));
+        return Ok(Statement::Table(TableStatement::CreateLike { table, if_not_exists, like }));
     }
     if cursor.is("AS") || cursor.is("SELECT") {
         return Err(Error::not_supported("CREATE TABLE AS SELECT is not supported"));
@@ -92,7 +92,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
         }
         column.key = listed;
     }
-    Ok(Statement::CreateTable(Box::new(create)))
+    Ok(Statement::Table(TableStatement::CreateTable(Box::new(create))))
 }
 
 /// `name type [KEY] [aggregation] [[NOT] NULL] [DEFAULT value] [COMMENT "text"]`, all after the type in any order.

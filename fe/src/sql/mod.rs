@@ -17,9 +17,7 @@ mod backup;
 mod cluster;
 mod create_table;
 mod cursor;
-mod define;
-#[allow(missing_docs, reason = "as in `ast`")]
-pub mod define_ast;
+mod database;
 mod delete;
 mod depth;
 pub mod grammar;
@@ -28,14 +26,18 @@ mod known;
 pub mod mask;
 pub mod names;
 mod query;
+mod recycle_bin;
 mod repository;
 mod rows;
 mod session;
 mod show;
 mod show_empty;
-mod show_more;
 mod table;
 mod types;
+mod view;
+
+/// Another path to the types of [`ast`], kept for compatibility.
+pub use ast as define_ast;
 
 use crate::error::{Error, Result, number, syntax};
 use ast::Statement;
@@ -128,7 +130,7 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
         "INSERT" => insert::parse(cursor),
         "DELETE" => delete::parse(cursor),
         "CREATE" | "DROP" | "TRUNCATE" | "ALTER" | "BUILD" => definition(cursor),
-        "RECOVER" => define::recover(cursor),
+        "RECOVER" => recycle_bin::recover(cursor),
         "GRANT" => account::grant(cursor),
         "REVOKE" => account::revoke(cursor),
         "ADMIN" => admin::parse(cursor),
@@ -151,9 +153,9 @@ fn definition(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat_all(&["CREATE", "TABLE"]) {
         create_table::parse(cursor)
     } else if cursor.eat_all(&["CREATE", "DATABASE"]) || cursor.eat_all(&["CREATE", "SCHEMA"]) {
-        table::create_database(cursor)
+        database::create(cursor)
     } else if cursor.eat_all(&["DROP", "DATABASE"]) || cursor.eat_all(&["DROP", "SCHEMA"]) {
-        table::drop_database(cursor)
+        database::drop(cursor)
     } else if cursor.eat_all(&["DROP", "TABLE"]) {
         table::drop_table(cursor)
     } else if cursor.is("DROP") && cursor.is_nth(1, "SNAPSHOT") {
@@ -173,8 +175,24 @@ fn definition(cursor: &mut Cursor<'_>) -> Result<Statement> {
         repository::drop(cursor)
     } else if let Some(statement) = account::definition(cursor)? {
         Ok(statement)
-    } else if let Some(statement) = define::definition(cursor)? {
+    } else if let Some(statement) = alter_table::index_statement(cursor)? {
         Ok(statement)
+    } else if cursor.eat_all(&["ALTER", "TABLE"]) {
+        alter_table::parse(cursor)
+    } else if cursor.eat_all(&["CREATE", "VIEW"]) {
+        view::create(cursor, false, false)
+    } else if cursor.eat_all(&["CREATE", "OR", "REPLACE", "VIEW"]) {
+        view::create(cursor, false, true)
+    } else if cursor.eat_all(&["ALTER", "VIEW"]) {
+        view::create(cursor, true, true)
+    } else if cursor.eat_all(&["DROP", "VIEW"]) {
+        view::drop(cursor)
+    } else if cursor.eat_all(&["DROP", "CATALOG", "RECYCLE", "BIN"]) {
+        recycle_bin::erase(cursor)
+    } else if cursor.is("ALTER") && cursor.is_nth(1, "DATABASE") && cursor.is_nth(3, "RENAME") {
+        database::rename(cursor)
+    } else if cursor.is("ALTER") && cursor.is_nth(1, "DATABASE") && cursor.is_nth(4, "PROPERTIES") {
+        database::set_properties(cursor)
     } else {
         Err(known::refuse(cursor))
     }

@@ -1,6 +1,6 @@
 //! SELECT and its kin, EXPLAIN, DESC: checked with sqlparser, handed on as text.
 
-use super::ast::Statement;
+use super::ast::{Statement, TableStatement};
 use super::cursor::Cursor;
 use crate::error::{Error, Result};
 use sqlparser::ast::{SetExpr, Statement as Sql};
@@ -31,7 +31,7 @@ pub(super) fn explain(cursor: &mut Cursor<'_>) -> Result<Statement> {
         cursor.eat("TABLE");
         let table = cursor.object_name("a table name or a query")?;
         cursor.eat("ALL");
-        return Ok(Statement::Describe(table));
+        return Ok(Statement::Table(TableStatement::Describe(table)));
     }
     cursor.with_statement(check)?;
     let text = without_dual(cursor);

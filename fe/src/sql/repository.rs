@@ -1,6 +1,6 @@
 //! Repositories: where backups lie.
 
-use super::ast::{CreateRepository, Properties, RepositoryAccess, Statement};
+use super::ast::{CreateRepository, Properties, RepositoryAccess, RepositoryStatement, Statement};
 use super::cursor::Cursor;
 use super::names;
 use crate::error::{Error, Result};
@@ -27,7 +27,14 @@ pub(super) fn create(cursor: &mut Cursor<'_>, read_only: bool) -> Result<Stateme
     let properties = cursor.optional_properties()?;
     let location = qualified(location, access.as_ref(), &properties);
     let access = access.unwrap_or_else(|| direct_access(&location));
-    Ok(Statement::CreateRepository(CreateRepository { name, if_not_exists, read_only, access, location, properties }))
+    Ok(Statement::Repository(RepositoryStatement::CreateRepository(CreateRepository {
+        name,
+        if_not_exists,
+        read_only,
+        access,
+        location,
+        properties,
+    })))
 }
 
 /// Turn `/path` into `hdfs:///path` when the statement is about HDFS. Elsewhere it is a local directory.
@@ -60,13 +67,16 @@ pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if properties.is_empty() {
         return Err(Error::invalid(format!("ALTER REPOSITORY {name}: no property to change is given")));
     }
-    Ok(Statement::AlterRepository { name, properties })
+    Ok(Statement::Repository(RepositoryStatement::AlterRepository { name, properties }))
 }
 
 /// Behind DROP REPOSITORY: `[IF EXISTS] name`.
 pub(super) fn drop(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_exists = cursor.if_exists();
-    Ok(Statement::DropRepository { name: cursor.name("a repository name")?, if_exists })
+    Ok(Statement::Repository(RepositoryStatement::DropRepository {
+        name: cursor.name("a repository name")?,
+        if_exists,
+    }))
 }
 
 #[cfg(test)]
@@ -88,7 +98,9 @@ mod tests {
         ] {
             let sql = format!("r WITH {with} ON LOCATION '{given}' {properties}");
             let statement = create(&mut Cursor::new(&sql).unwrap(), false).unwrap();
-            let Statement::CreateRepository(parsed) = statement else { panic!("{sql}") };
+            let Statement::Repository(RepositoryStatement::CreateRepository(parsed)) = statement else {
+                panic!("{sql}")
+            };
             assert_eq!((parsed.access, parsed.location.as_str()), (access, location), "{sql}");
         }
     }

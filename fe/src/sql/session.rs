@@ -1,6 +1,6 @@
 //! What concerns the session alone: USE, SET, transactions, locks, KILL.
 
-use super::ast::{Statement, TableLock};
+use super::ast::{SessionStatement, Statement, TableLock};
 use super::cursor::Cursor;
 use super::names::UNICODE_NAMES;
 use crate::error::{Error, Result};
@@ -19,7 +19,10 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
         if !query_only {
             cursor.eat("CONNECTION");
         }
-        return Ok(Statement::Kill { connection: cursor.number("the number of a connection")?, query_only });
+        return Ok(Statement::Session(SessionStatement::Kill {
+            connection: cursor.number("the number of a connection")?,
+            query_only,
+        }));
     }
     transaction(cursor)
 }
@@ -27,7 +30,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
 fn use_database(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let name = cursor.object_name("a database name")?;
     match name.database {
-        None => Ok(Statement::Use(name.name)),
+        None => Ok(Statement::Session(SessionStatement::Use(name.name))),
         Some(catalog) => Err(Error::not_supported(format!("catalog '{catalog}' is not supported: there is only one"))),
     }
 }
@@ -39,23 +42,23 @@ fn transaction(cursor: &mut Cursor<'_>) -> Result<Statement> {
         return Err(Error::not_supported("BEGIN WITH LABEL is not supported: every statement commits by itself"));
     }
     if cursor.eat("SYNC") {
-        return Ok(Statement::Transaction);
+        return Ok(Statement::Session(SessionStatement::Transaction));
     }
     if cursor.is_one_of(&["LOCK", "UNLOCK"]) {
         return locks(cursor);
     }
     if cursor.eat("SAVEPOINT") || cursor.eat_all(&["RELEASE", "SAVEPOINT"]) {
-        return cursor.name("the name of a savepoint").map(|_| Statement::Transaction);
+        return cursor.name("the name of a savepoint").map(|_| Statement::Session(SessionStatement::Transaction));
     }
     if cursor.eat_one_of(&["BEGIN", "COMMIT"]) || cursor.eat_all(&["START", "TRANSACTION"]) || cursor.eat("ROLLBACK") {
         if cursor.eat("TO") || cursor.eat_all(&["WORK", "TO"]) {
             cursor.eat("SAVEPOINT");
-            return cursor.name("the name of a savepoint").map(|_| Statement::Transaction);
+            return cursor.name("the name of a savepoint").map(|_| Statement::Session(SessionStatement::Transaction));
         }
         let fillers =
             ["WORK", "AND", "NO", "CHAIN", "RELEASE", "READ", "ONLY", "WRITE", "WITH", "CONSISTENT", "SNAPSHOT"];
         while cursor.eat_one_of(&fillers) || cursor.eat_token(&Token::Comma) {}
-        return Ok(Statement::Transaction);
+        return Ok(Statement::Session(SessionStatement::Transaction));
     }
     Err(cursor.expected("TRANSACTION"))
 }
@@ -64,7 +67,11 @@ fn transaction(cursor: &mut Cursor<'_>) -> Result<Statement> {
 fn locks(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let unlock = cursor.need_one_of(&["LOCK", "UNLOCK"])? == "UNLOCK";
     cursor.need_one_of(&["TABLES", "TABLE"])?;
-    if unlock { Ok(Statement::UnlockTables) } else { cursor.list(lock).map(Statement::LockTables) }
+    if unlock {
+        Ok(Statement::Session(SessionStatement::UnlockTables))
+    } else {
+        cursor.list(lock).map(SessionStatement::LockTables).map(Statement::Session)
+    }
 }
 
 fn lock(cursor: &mut Cursor<'_>) -> Result<TableLock> {
@@ -95,7 +102,7 @@ fn set(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.is_nth(scoped, "TRANSACTION") {
         return set_transaction(cursor);
     }
-    cursor.list(assignment).map(Statement::Set)
+    cursor.list(assignment).map(SessionStatement::Set).map(Statement::Session)
 }
 
 /// `SET [SESSION] TRANSACTION ...`: kept as text; every statement is a transaction of its own whatever is set.
@@ -108,7 +115,7 @@ fn set_transaction(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }
     let text = cursor.rest().to_owned();
     cursor.skip_rest();
-    Ok(Statement::Set(vec![("transaction".to_owned(), text)]))
+    Ok(Statement::Session(SessionStatement::Set(vec![("transaction".to_owned(), text)])))
 }
 
 fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String)> {

@@ -1,6 +1,6 @@
 //! SHOW of things there are none of here: tools ask for them and take an empty set for an answer.
 
-use super::ast::Show;
+use super::ast::SessionStatement;
 use super::cursor::Cursor;
 use crate::error::Result;
 
@@ -78,7 +78,7 @@ const PLUGINS: [&str; 5] = ["Name", "Status", "Type", "Library", "License"];
 const PROFILES: [&str; 3] = ["Query_ID", "Duration", "Query"];
 
 /// By the words that name the thing; what follows is not looked at.
-pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Option<Show>> {
+pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Option<SessionStatement>> {
     let kinds: [(&[&str], &[&str]); 11] = [
         (&["BUILD", "INDEX"], &BUILDS),
         (&["ALTER", "TABLE", "ROLLUP"], &ROLLUPS),
@@ -95,7 +95,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Option<Show>> {
     for (words, columns) in kinds {
         if cursor.eat_all(words) {
             cursor.skip_rest();
-            return Ok(Some(Show::Empty { columns: columns.iter().map(|&column| column.to_owned()).collect() }));
+            return Ok(Some(SessionStatement::ShowEmpty {
+                columns: columns.iter().map(|&column| column.to_owned()).collect(),
+            }));
         }
     }
     Ok(None)

@@ -7,8 +7,7 @@ use super::{columns, indexes, model};
 use crate::catalog::table::Table;
 use crate::error::{self, Error, Result, number};
 use crate::limits;
-use crate::sql::ast::{Index, Properties};
-use crate::sql::define_ast::{ColumnChange, Place};
+use crate::sql::ast::{ColumnChange, Index, Place, Properties};
 use coffer_table::{Aggregate, Column, ColumnType, Model, Schema};
 
 /// The columns after some changes, and the properties that change with them. `now_us`: what CURRENT_TIMESTAMP is for rows that
@@ -253,11 +252,12 @@ mod tests {
     use super::*;
     use crate::exec::ddl::properties::BLOOM_FILTER_COLUMNS;
     use crate::exec::sample;
-    use crate::sql::ast::Statement;
-    use crate::sql::define_ast::{Define, TableChange};
+    use crate::sql::ast::{Statement, TableChange, TableStatement};
 
     fn table(create: &str) -> Table {
-        let Statement::CreateTable(create) = crate::sql::parse(create).unwrap() else { panic!("{create}") };
+        let Statement::Table(TableStatement::CreateTable(create)) = crate::sql::parse(create).unwrap() else {
+            panic!("{create}")
+        };
         let plan = super::super::Plan::new(&create, 1).unwrap();
         let state = sample::state();
         let mut table = state.databases.values().next().unwrap().table("t").unwrap().clone();
@@ -268,7 +268,7 @@ mod tests {
 
     fn alter(table: &Table, sql: &str) -> Result<Table> {
         let parsed = crate::sql::parse(&format!("ALTER TABLE t {sql}"))?;
-        let Statement::Define(Define::AlterTable { change: TableChange::Columns(changes), .. }) = parsed else {
+        let Statement::Table(TableStatement::AlterTable { change: TableChange::Columns(changes), .. }) = parsed else {
             panic!("{sql}")
         };
         let (schema, properties) = changed(table, &changes, 0)?;

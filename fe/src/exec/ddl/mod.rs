@@ -4,115 +4,45 @@
 //! `apply`. A crash before the command is in the log leaves nothing; backends hear of tablets only with their first rows.
 
 mod alter;
+mod alter_table;
 pub(crate) mod colocate;
 mod columns;
+mod database;
 mod indexes;
 mod inert;
 mod model;
-pub(in crate::exec) mod partition;
+mod partition;
 mod properties;
 mod ranges;
 #[cfg(test)]
 pub(crate) mod sample;
 
+pub(in crate::exec) use alter_table::alter_table;
+pub use alter_table::alter_table_set;
+pub use database::{create_database, drop_database};
+pub(in crate::exec) use database::{rename_database, set_database};
 pub(in crate::exec) use indexes::{index_definitions, read as read_indexes};
 pub(in crate::exec) use partition::place;
 pub use properties::{AUTO_BUCKET, COLOCATE_WITH, REPLICATION_ALLOCATION, REPLICATION_NUM, show_allocation};
 
 use crate::catalog::database::Database;
-use crate::catalog::job::JobError;
 use crate::catalog::table::{Partitioning, Table};
-use crate::error::{self, Error, ErrorKind, Result, number};
+use crate::error::{self, Error, Result, number};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::dynamic;
-use crate::exec::names;
 use crate::exec::placement::{Candidate, Places, too_few};
 use crate::exec::session::Session;
 use crate::limits;
 use crate::meta::command::{Command, NewPartition, NewTable, Placement};
 use crate::meta::definition::Definition;
 use crate::meta::state::State;
-use crate::meta::view::JobKind;
-use crate::raft::ahead;
 use crate::sql::ast::{CreateTable, ObjectName, Properties};
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use coffer_stdx::time::now_ms;
 use coffer_table::{KeyRange, Schema};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// CREATE DATABASE.
-pub async fn create_database(
-    context: &Context,
-    name: &str,
-    if_not_exists: bool,
-    properties: &Properties,
-) -> Result<Answer> {
-    properties::for_database(properties)?;
-    let (name, properties) = (name.to_owned(), properties.clone());
-    let created = match names::check_not_reserved(&name) {
-        Ok(()) if properties.is_empty() => context.meta.propose(Command::CreateDatabase { name }).await,
-        Ok(()) => context.meta.propose(Command::Define(Definition::CreateDatabase { name, properties })).await,
-        Err(error) => Err(error),
-    };
-    match created {
-        Ok(_) => Ok(Answer::affected(1, "")),
-        Err(error) if if_not_exists && error.kind() == ErrorKind::AlreadyExists => Ok(noted(&error)),
-        Err(error) => Err(error),
-    }
-}
-
-/// DROP DATABASE: into the recycle bin, or with FORCE for good.
-pub async fn drop_database(
-    context: &Context,
-    session: &mut Session,
-    name: &str,
-    (if_exists, force): (bool, bool),
-) -> Result<Answer> {
-    if names::is_system_database(name) {
-        return Err(Error::denied(format!("Access denied for user '{}' to database '{name}'", session.user))
-            .numbered(number::DATABASE_DENIED));
-    }
-    let Some(db) = context.meta.view(|state| state.find_database(name).map(|database| database.id)) else {
-        let error = error::database_not_there(name);
-        return if if_exists { Ok(noted(&error)) } else { Err(error) };
-    };
-    let mut done = Done::default();
-    let command = if force {
-        done.warnings.extend(end_job(context, db).await?);
-        Command::DropDatabase { db }
-    } else {
-        settled(context, (db, None), None).await;
-        Command::Define(Definition::RecycleDatabase { db, now_ms: now_ms() })
-    };
-    context.meta.propose(command).await?;
-    if session.database.as_deref() == Some(name) {
-        session.database = None;
-    }
-    Ok(Answer::Done(done))
-}
-
-/// A restore into a database that is dropped by force ends with it; a warning says so. A backup may be all that is to remain of
-/// the data: it gets a moment to finish, and one that runs on keeps the database from being dropped.
-async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
-    let Some(job) = context.meta.view(|state| state.running_job(db)) else { return Ok(None) };
-    if job.kind == JobKind::Backup {
-        wait_briefly(context, |state| state.running_job(db).is_none()).await;
-        let failure = context.meta.view(|state| state.backups.get(&job.id)?.error.clone());
-        return failure.map_or(Ok(None), |JobError { message, .. }| {
-            Err(Error::conflict(format!(
-                "the database is not dropped, as its backup with label {} failed just now: {message}. Repeat the statement to \
-                 drop it without that backup",
-                job.label
-            )))
-        });
-    }
-    let message = "its database was dropped".to_owned();
-    let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message };
-    ahead(context.meta.propose(Command::CancelJob { job: job.id, error, now_ms: now_ms() })).await?;
-    Ok(Some(format!("restore job {} with label {} is cancelled", job.id, job.label)))
-}
 
 /// CREATE TABLE.
 pub async fn create_table(context: &Context, session: &Session, statement: &CreateTable) -> Result<Answer> {
@@ -487,75 +417,6 @@ pub(crate) fn chosen_partitions<'a>(
     names.iter().map(find).collect()
 }
 
-/// ALTER TABLE ... SET.
-pub async fn alter_table_set(
-    context: &Context,
-    session: &Session,
-    name: &ObjectName,
-    properties: &Properties,
-) -> Result<Answer> {
-    let state = context.meta.view(State::clone);
-    let (database, table) = table_not_view(&state, name, session.database.as_deref())?;
-    if let Some(replicas) = properties::replicas_to_set(properties, table)? {
-        let definition = partition::more_replicas(context, &state, (database.id, table), (&[], replicas))?;
-        context.meta.propose(Command::Define(definition)).await?;
-        return Ok(Answer::ok());
-    }
-    properties::for_alter(properties)?;
-    let properties = properties::stored(properties)?;
-    check_set(database, table, &properties, context.config.max_dynamic_partition_num.get())?;
-    let (db, table) = (database.id, table.id);
-    let note = properties::without_effect(&properties, false);
-    context.meta.propose(Command::SetProperties { db, table, properties }).await?;
-    Ok(told(note))
-}
-
-/// Whether a table can have these properties beside those it has; `most`: dynamic partitions at once.
-fn check_set(database: &Database, table: &Table, properties: &Properties, most: u64) -> Result<()> {
-    let mut merged = table.properties.clone();
-    merged.extend(properties.iter().map(|(key, value)| (key.clone(), value.clone())));
-    properties::fit(properties, &table.schema)?;
-    if properties.keys().any(|key| key.starts_with("dynamic_partition.")) {
-        let known = table.properties.keys().any(|key| key.starts_with("dynamic_partition."));
-        let spec = dynamic::spec::read(&merged).map_err(|error| match known {
-            true => error,
-            false => Error::invalid(format!(
-                "Table {} is not a dynamic partition table. Use command `HELP ALTER TABLE` to see how to change a normal \
-                 table to a dynamic partition table. {}",
-                table.name,
-                error.message()
-            )),
-        })?;
-        if let Some(spec) = spec {
-            dynamic::spec::fits(&spec, table.partitioning.list, &table.partition_kinds())?;
-        }
-        dynamic::check_number(&merged, most)?;
-        if let Some(like) = colocate::group_of(table).and(table.new_buckets().zip(table.new_replicas())) {
-            colocate::check_ahead(&merged, like)?;
-        }
-    }
-    let Some(group) = properties.get(COLOCATE_WITH).filter(|group| !group.is_empty()) else { return Ok(()) };
-    if colocate::group_of(table) == Some(group.as_str()) {
-        return Ok(());
-    }
-    if let Some(shape) = colocate::Shape::of(table) {
-        colocate::check_ahead(&merged, (shape.buckets, shape.replicas))?;
-        colocate::check(database, group, &shape)?;
-    }
-    let places = colocate::places(database, group).or_else(|| {
-        let first = table.partitions.values().next()?;
-        Some(first.tablets.iter().map(|tablet| tablet.replicas.clone()).collect())
-    });
-    match places {
-        Some(places) if !colocate::lies_as(table, &places) => Err(Error::not_supported(format!(
-            "table '{}' does not lie as group {group} does, and moving its replicas is not supported: create a table \
-             with \"{COLOCATE_WITH}\" = \"{group}\" and INSERT INTO it SELECT from this one",
-            table.name
-        ))),
-        _ => Ok(()),
-    }
-}
-
 /// The backends that are alive and stay, with the replicas the catalog gives them.
 pub(crate) fn living(context: &Context, state: &State) -> Places {
     let staying = state.backends.values().filter(|backend| !backend.decommissioned);
@@ -582,11 +443,6 @@ pub(crate) fn living(context: &Context, state: &State) -> Places {
 /// What IF [NOT] EXISTS makes of an error.
 pub(in crate::exec) fn noted(error: &Error) -> Answer {
     Answer::Done(Done { affected: 0, warnings: vec![error.message().to_owned()], info: String::new() })
-}
-
-/// Done, with what is to be said about it.
-fn told(note: Option<String>) -> Answer {
-    Answer::Done(Done { warnings: note.into_iter().collect(), ..Done::default() })
 }
 
 #[cfg(test)]

@@ -58,12 +58,12 @@ pub(super) fn check_placement(schema: &Schema, partition: &[String], bucket: &[S
 mod tests {
     use crate::error::Result;
     use crate::exec::ddl::Plan;
-    use crate::sql::ast::Statement;
+    use crate::sql::ast::{Statement, TableStatement};
     use coffer_table::{Aggregate, Model, Schema};
 
     fn schema(columns: &str, rest: &str) -> Result<Schema> {
         let text = format!("CREATE TABLE t ({columns}) {rest}");
-        let Statement::CreateTable(create) = crate::sql::parse(&text)? else { panic!("{text}") };
+        let Statement::Table(TableStatement::CreateTable(create)) = crate::sql::parse(&text)? else { panic!("{text}") };
         Plan::new(&create, 1).map(|plan| plan.schema)
     }
 

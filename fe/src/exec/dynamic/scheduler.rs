@@ -1,4 +1,4 @@
-//! Housekeeping of the leader: dynamic partitions are made and dropped, and the recycle bin is emptied of what is too old.
+//! Background task of the leader that creates and drops dynamic partitions.
 //!
 //! Tables are looked at when they or their properties are new to this leader, and else every
 //! `dynamic_partition_check_interval_seconds`. Nothing here is durable: a new leader looks at all of them. Each change is a
@@ -22,13 +22,11 @@ use tokio::time::Instant;
 
 /// Between looks at what is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Entries of the recycle bin that one change removes; the rest goes with the next look.
-const MAX_ERASED: usize = 1_000;
 
 /// The properties a table was last looked at with, and when.
 type Looked = HashMap<TableId, (BTreeMap<String, String>, Instant)>;
 
-/// Keep house while this frontend leads, until `shutdown`.
+/// Maintain dynamic partitions while this frontend leads, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
     let token = shutdown.token();
     token.run_until_cancelled(follow(context)).await;
@@ -43,27 +41,10 @@ async fn follow(context: Context) {
             looked.clear();
             continue;
         }
-        if let Err(error) = sweep(&context).await {
-            tracing::warn!(%error, "the recycle bin could not be swept");
-        }
         if context.config.dynamic_partition_enable.get() {
             look(&context, &mut looked).await;
         }
     }
-}
-
-/// What is in the bin for too long is gone.
-async fn sweep(context: &Context) -> Result<()> {
-    let keep_ms = context.config.catalog_trash_expire_second.get().saturating_mul(1_000);
-    let Some(upto_ms) = now_ms().checked_sub(keep_ms) else { return Ok(()) };
-    let entries = context.meta.view(|state| {
-        let old = state.bin.iter().filter(|(_, entry)| entry.dropped_ms <= upto_ms);
-        old.map(|(id, _)| *id).take(MAX_ERASED).collect::<Vec<u64>>()
-    });
-    if entries.is_empty() {
-        return Ok(());
-    }
-    context.meta.propose(Command::Define(Definition::Erase { entries, upto_ms: Some(upto_ms) })).await.map(|_| ())
 }
 
 async fn look(context: &Context, looked: &mut Looked) {

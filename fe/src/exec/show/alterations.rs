@@ -28,7 +28,7 @@ const INDEX_COLUMNS: [&str; 13] = [
 const USUAL_KIND: &str = "INVERTED";
 
 /// SHOW INDEX: views, and the tables that tools ask about in every database, have none.
-pub(super) fn indexes(
+pub(in crate::exec) fn indexes(
     state: &State,
     (name, current): (&ObjectName, Option<&str>),
     wanted: &RowFilter,
@@ -77,7 +77,7 @@ pub(super) fn index_ids(table: &Table) -> RowSet {
 }
 
 /// SHOW ALTER TABLE COLUMN: the last change of each table.
-pub(super) fn column_changes(
+pub(in crate::exec) fn column_changes(
     state: &State,
     (given, current): (Option<&str>, Option<&str>),
     sees: impl Fn(&str, &str) -> bool,

@@ -9,7 +9,7 @@ use crate::exec::text::{NONE, time};
 use crate::meta::state::State;
 
 /// The rows.
-pub(super) fn show(
+pub(in crate::exec) fn show(
     state: &State,
     dynamics: &Dynamics,
     (given, current): (Option<&str>, Option<&str>),

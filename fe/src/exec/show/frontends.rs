@@ -48,7 +48,7 @@ struct Seen {
 }
 
 /// The list; it must work without a leader.
-pub(super) async fn show(context: &Context) -> RowSet {
+pub(in crate::exec) async fn show(context: &Context) -> RowSet {
     let meta = &context.meta;
     // Without a leader the list is as old as this frontend is behind.
     let _ = tokio::time::timeout(NEWEST_WITHIN, meta.barrier()).await;

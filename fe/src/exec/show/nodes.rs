@@ -61,7 +61,7 @@ const BROKER_COLUMNS: [&str; 15] = [
 ];
 
 /// SHOW BACKENDS, by host.
-pub(super) fn backends(context: &Context) -> RowSet {
+pub(in crate::exec) fn backends(context: &Context) -> RowSet {
     let alive = |backend| context.backends.alive(backend);
     let (mut known, placed, leaving) = context.meta.view(|state| {
         let leaving = state.backends.values().filter(|backend| backend.decommissioned);
@@ -190,7 +190,7 @@ fn backend_row(backend: &Backend, status: &BackendStatus, placed: u64) -> Vec<St
 }
 
 /// SHOW BROKER, by name and in the order added.
-pub(super) fn brokers(context: &Context) -> RowSet {
+pub(in crate::exec) fn brokers(context: &Context) -> RowSet {
     let groups = context.meta.view(|state| state.brokers.clone());
     let mut set = RowSet::new(BROKER_COLUMNS);
     for (name, group) in groups {

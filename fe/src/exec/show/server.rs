@@ -13,7 +13,7 @@ use coffer_stdx::time::now_ms;
 const NOTE: &str = "1105";
 
 /// SHOW VARIABLES.
-pub(super) fn variables(session: &Session, pattern: Option<&str>) -> RowSet {
+pub(in crate::exec) fn variables(session: &Session, pattern: Option<&str>) -> RowSet {
     let mut set = RowSet::new(["Variable_name", "Value"]);
     let is_wanted = chooser(pattern);
     for (name, value) in variables::shown(session) {
@@ -25,7 +25,7 @@ pub(super) fn variables(session: &Session, pattern: Option<&str>) -> RowSet {
 }
 
 /// SHOW STATUS.
-pub(super) fn status(context: &Context, session: &Session, pattern: Option<&str>) -> RowSet {
+pub(in crate::exec) fn status(context: &Context, session: &Session, pattern: Option<&str>) -> RowSet {
     let uptime = now_ms().saturating_sub(context.started_ms) / 1_000;
     let mut set = RowSet::new(["Variable_name", "Value"]);
     let (version, cipher) = session.tls.clone().unwrap_or_default();
@@ -45,7 +45,7 @@ pub(super) fn status(context: &Context, session: &Session, pattern: Option<&str>
 }
 
 /// SHOW WARNINGS: of the statement before.
-pub(super) fn warnings(session: &Session) -> RowSet {
+pub(in crate::exec) fn warnings(session: &Session) -> RowSet {
     let mut set = errors(session);
     for warning in &session.warnings {
         set.push(["Note", NOTE, warning]);
@@ -54,7 +54,7 @@ pub(super) fn warnings(session: &Session) -> RowSet {
 }
 
 /// SHOW ERRORS: of the statement before.
-pub(super) fn errors(session: &Session) -> RowSet {
+pub(in crate::exec) fn errors(session: &Session) -> RowSet {
     let mut set = RowSet::new(["Level", "Code", "Message"]);
     if let Some(error) = &session.error {
         let number = match (error.number(), error.kind()) {
@@ -68,20 +68,20 @@ pub(super) fn errors(session: &Session) -> RowSet {
 }
 
 /// SHOW [FULL] PROCESSLIST: one's own connections, with ADMIN all.
-pub(super) fn processes(context: &Context, session: &Session, full: bool) -> Result<RowSet> {
+pub(in crate::exec) fn processes(context: &Context, session: &Session, full: bool) -> Result<RowSet> {
     let any = privilege::may_kill(context, session)?;
     Ok(context.processes.shown(session.account.as_deref(), any, full))
 }
 
 /// SHOW ENGINES.
-pub(super) fn engines() -> RowSet {
+pub(in crate::exec) fn engines() -> RowSet {
     let mut set = RowSet::new(["Engine", "Support", "Comment", "Transactions", "XA", "Savepoints"]);
     set.push(["OLAP", "DEFAULT", "Analytical tables", "NO", "NO", "NO"]);
     set
 }
 
 /// SHOW COLLATION.
-pub(super) fn collations() -> RowSet {
+pub(in crate::exec) fn collations() -> RowSet {
     let mut set = RowSet::new(["Collation", "Charset", "Id", "Default", "Compiled", "Sortlen"]);
     set.push(["utf8mb4_0900_bin", "utf8mb4", "309", "Yes", "Yes", "1"]);
     set.push(["utf8mb4_general_ci", "utf8mb4", "45", "", "Yes", "1"]);
@@ -89,7 +89,7 @@ pub(super) fn collations() -> RowSet {
 }
 
 /// SHOW CHARACTER SET.
-pub(super) fn charsets() -> RowSet {
+pub(in crate::exec) fn charsets() -> RowSet {
     let mut set = RowSet::new(["Charset", "Description", "Default collation", "Maxlen"]);
     set.push(["utf8mb4", "UTF-8 Unicode", "utf8mb4_0900_bin", "4"]);
     set

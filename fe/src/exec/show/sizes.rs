@@ -42,7 +42,7 @@ fn sums(table: &Table, backends: &Backends) -> Sums {
 }
 
 /// SHOW DATA: the tables of a database, or one.
-pub(super) fn data(
+pub(in crate::exec) fn data(
     state: &State,
     backends: &Backends,
     (rights, current): (&Rights<'_>, Option<&str>),
@@ -101,7 +101,7 @@ const STATUS_COLUMNS: [&str; 18] = [
 ];
 
 /// SHOW TABLE STATUS.
-pub(super) fn table_status(
+pub(in crate::exec) fn table_status(
     state: &State,
     backends: &Backends,
     (rights, current): (&Rights<'_>, Option<&str>),
@@ -139,7 +139,7 @@ pub(super) fn table_status(
 }
 
 /// ADMIN SHOW REPLICA STATUS: a row per replica.
-pub(super) fn replica_status(
+pub(in crate::exec) fn replica_status(
     state: &State,
     backends: &Backends,
     (name, current): (&ObjectName, Option<&str>),
@@ -208,7 +208,7 @@ fn status_row(
 }
 
 /// ADMIN SHOW REPLICA DISTRIBUTION: a row per backend.
-pub(super) fn replica_distribution(
+pub(in crate::exec) fn replica_distribution(
     state: &State,
     backends: &Backends,
     (name, current): (&ObjectName, Option<&str>),

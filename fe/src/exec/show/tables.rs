@@ -17,7 +17,7 @@ use coffer_table::{Bound, Column, ColumnType, KeyRange, ListValue};
 use std::fmt::Write;
 
 /// SHOW DATABASES.
-pub(super) fn databases(state: &State, rights: &Rights<'_>, pattern: Option<&str>) -> RowSet {
+pub(in crate::exec) fn databases(state: &State, rights: &Rights<'_>, pattern: Option<&str>) -> RowSet {
     let mut names: Vec<&str> = state.databases.values().map(|database| database.name.as_str()).collect();
     names.retain(|name| rights.sees_database(name));
     names.push(INFORMATION_SCHEMA);
@@ -31,7 +31,7 @@ pub(super) fn databases(state: &State, rights: &Rights<'_>, pattern: Option<&str
 }
 
 /// The rows of SHOW FULL TABLES.
-pub(super) fn tables(
+pub(in crate::exec) fn tables(
     state: &State,
     rights: &Rights<'_>,
     (given, current): (Option<&str>, Option<&str>),
@@ -56,7 +56,7 @@ pub(super) fn tables(
 }
 
 /// Those that the conditions keep; without FULL the names alone. `Tables_in` may be followed by anything.
-pub(super) fn chosen(mut set: RowSet, mut conditions: Vec<RowCondition>, full: bool) -> Result<RowSet> {
+pub(in crate::exec) fn chosen(mut set: RowSet, mut conditions: Vec<RowCondition>, full: bool) -> Result<RowSet> {
     for condition in conditions.iter_mut().filter(|condition| !condition.column.eq_ignore_ascii_case("Table_type")) {
         condition.column.clone_from(&set.columns[0]);
     }
@@ -69,7 +69,7 @@ pub(super) fn chosen(mut set: RowSet, mut conditions: Vec<RowCondition>, full: b
 }
 
 /// SHOW CREATE DATABASE.
-pub(super) fn create_database(state: &State, name: &str) -> Result<RowSet> {
+pub(in crate::exec) fn create_database(state: &State, name: &str) -> Result<RowSet> {
     let database = state.database(name)?;
     let mut set = RowSet::new(["Database", "Create Database"]);
     let mut statement = format!("CREATE DATABASE {}", quote_identifier(&database.name));
@@ -82,7 +82,7 @@ pub(super) fn create_database(state: &State, name: &str) -> Result<RowSet> {
 }
 
 /// SHOW [FULL] COLUMNS and DESC.
-pub(super) fn columns(
+pub(in crate::exec) fn columns(
     state: &State,
     (name, current): (&ObjectName, Option<&str>),
     pattern: Option<&str>,
@@ -122,7 +122,7 @@ pub(super) fn columns(
 }
 
 /// SHOW CREATE TABLE.
-pub(super) fn create_table(state: &State, name: &ObjectName, current: Option<&str>) -> Result<RowSet> {
+pub(in crate::exec) fn create_table(state: &State, name: &ObjectName, current: Option<&str>) -> Result<RowSet> {
     let database = state.database_or_current(name.database.as_deref(), current)?;
     if database.view(&name.name).is_some() {
         return crate::exec::view::show_create(state, name, current);
@@ -253,7 +253,7 @@ mod tests {
     use super::*;
     use crate::exec::ddl::Plan;
     use crate::exec::sample;
-    use crate::sql::ast::{RowOperator, Statement};
+    use crate::sql::ast::{RowOperator, Statement, TableStatement};
 
     fn root() -> crate::account::Who {
         crate::account::Who { user: "root".to_owned(), ..Default::default() }
@@ -351,7 +351,9 @@ mod tests {
         let tables = state.databases.values().flat_map(|database| database.tables.values());
         for table in tables {
             let text = statement(table);
-            let Statement::CreateTable(read) = crate::sql::parse(&text).unwrap() else { panic!("{text}") };
+            let Statement::Table(TableStatement::CreateTable(read)) = crate::sql::parse(&text).unwrap() else {
+                panic!("{text}")
+            };
             let plan = Plan::new(&read, 99).unwrap();
             let ranges: Vec<_> =
                 table.partitions.values().map(|partition| (partition.name.clone(), partition.range.clone())).collect();

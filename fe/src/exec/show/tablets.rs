@@ -85,7 +85,7 @@ const TABLET_PLACE_COLUMNS: [&str; 14] = [
 const NEVER: &str = "9999-12-31 23:59:59";
 
 /// SHOW PARTITIONS, in the order of the ranges.
-pub(super) fn partitions(
+pub(in crate::exec) fn partitions(
     state: &State,
     backends: &Backends,
     name: &ObjectName,
@@ -143,7 +143,7 @@ fn partition_row(table: &Table, partition: &Partition, restoring: bool, backends
 }
 
 /// SHOW TABLETS: a row per replica.
-pub(super) fn tablets(
+pub(in crate::exec) fn tablets(
     state: &State,
     backends: &Backends,
     (name, current): (&ObjectName, Option<&str>),
@@ -204,7 +204,7 @@ fn replica_row(backends: &Backends, partition: &Partition, (tablet, backend): (T
 }
 
 /// SHOW TABLET id. An unknown id is one row of placeholders.
-pub(super) fn tablet(state: &State, id: u64) -> RowSet {
+pub(in crate::exec) fn tablet(state: &State, id: u64) -> RowSet {
     let fixed = |text: &str| text.to_owned();
     let mut set = RowSet::new(TABLET_PLACE_COLUMNS);
     let Some(place) = state.tablet(TabletId(id)) else {

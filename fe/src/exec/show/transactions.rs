@@ -13,7 +13,7 @@ use crate::sql::ast::RowFilter;
 const ALIASES: [(&str, &str); 2] = [("id", "TransactionId"), ("status", "TransactionStatus")];
 
 /// A row per load that is open or whose label is remembered, the newest first.
-pub(super) fn show(
+pub(in crate::exec) fn show(
     state: &State,
     (rights, current): (&Rights<'_>, Option<&str>),
     (given, wanted): (Option<&str>, &RowFilter),

@@ -1,6 +1,8 @@
 //! Users, roles, GRANT and REVOKE, HELP and ADMIN.
 
-use super::super::ast::{AccountStatement, GrantOn, Granted, GrantsOf, NodeConfig, Show, Statement};
+use super::super::ast::{
+    AccountStatement, ClusterStatement, GrantOn, Granted, GrantsOf, NodeConfig, SessionStatement, Statement,
+};
 use super::{bad, good, name, not_supported, properties, refused, same, syntax};
 use crate::account::{AccountName, Grantee, NewPassword, Privilege};
 use coffer_stdx::secret::Secret;
@@ -161,40 +163,51 @@ fn privileges_and_roles_are_granted_and_revoked() {
 #[test]
 fn what_is_held_is_shown() {
     for (sql, expected) in [
-        ("show grants", Show::Grants(GrantsOf::Own)),
-        ("show grants for current_user()", Show::Grants(GrantsOf::Own)),
-        ("SHOW GRANTS FOR 'eve'@'h'", Show::Grants(GrantsOf::User(user("eve@h")))),
-        ("show all grants", Show::Grants(GrantsOf::All)),
-        ("show roles", Show::Roles),
-        ("admin show frontend config", Show::FrontendConfig { like: None }),
-        ("ADMIN SHOW FRONTEND CONFIG LIKE 'x%'", Show::FrontendConfig { like: Some("x%".to_owned()) }),
+        ("show grants", Statement::Account(AccountStatement::ShowGrants(GrantsOf::Own))),
+        ("show grants for current_user()", Statement::Account(AccountStatement::ShowGrants(GrantsOf::Own))),
+        ("SHOW GRANTS FOR 'eve'@'h'", Statement::Account(AccountStatement::ShowGrants(GrantsOf::User(user("eve@h"))))),
+        ("show all grants", Statement::Account(AccountStatement::ShowGrants(GrantsOf::All))),
+        ("show roles", Statement::Account(AccountStatement::ShowRoles)),
+        ("admin show frontend config", Statement::Cluster(ClusterStatement::ShowFrontendConfig { like: None })),
+        (
+            "ADMIN SHOW FRONTEND CONFIG LIKE 'x%'",
+            Statement::Cluster(ClusterStatement::ShowFrontendConfig { like: Some("x%".to_owned()) }),
+        ),
     ] {
-        assert_eq!(good(sql), Statement::Show(expected), "{sql}");
+        assert_eq!(good(sql), expected, "{sql}");
     }
     not_supported(&["admin check tablet (1)"]);
 }
 
 #[test]
 fn help_and_settings() {
-    let help = |topic: &str| Statement::Help(topic.to_owned());
+    let help = |topic: &str| Statement::Session(SessionStatement::Help(topic.to_owned()));
     same(&[
         ("HELP", help("")),
         ("help 'SHOW%'", help("SHOW%")),
         ("help  create   repository", help("create repository")),
-        ("admin clean trash", Statement::CleanTrash(vec![])),
-        ("admin clean trash on ('a:1', '7')", Statement::CleanTrash(vec!["a:1".to_owned(), "7".to_owned()])),
+        ("admin clean trash", Statement::Cluster(ClusterStatement::CleanTrash(vec![]))),
+        (
+            "admin clean trash on ('a:1', '7')",
+            Statement::Cluster(ClusterStatement::CleanTrash(vec!["a:1".to_owned(), "7".to_owned()])),
+        ),
         (
             "admin set frontend config ('a' = 'b')",
-            Statement::SetFrontendConfig { options: properties(&[("a", "b")]), all: false },
+            Statement::Cluster(ClusterStatement::SetFrontendConfig { options: properties(&[("a", "b")]), all: false }),
         ),
         (
             "admin set all frontends config ('a' = 'b')",
-            Statement::SetFrontendConfig { options: properties(&[("a", "b")]), all: true },
+            Statement::Cluster(ClusterStatement::SetFrontendConfig { options: properties(&[("a", "b")]), all: true }),
         ),
     ]);
     let node = |brokers, addresses: &[&str], set: &[(&str, &str)], like: Option<&str>| {
         let addresses = addresses.iter().map(|address| (*address).to_owned()).collect();
-        Statement::NodeConfig(NodeConfig { brokers, addresses, set: properties(set), like: like.map(str::to_owned) })
+        Statement::Cluster(ClusterStatement::NodeConfig(NodeConfig {
+            brokers,
+            addresses,
+            set: properties(set),
+            like: like.map(str::to_owned),
+        }))
     };
     same(&[
         ("admin show backend config", node(false, &[], &[], None)),

@@ -1,24 +1,17 @@
 //! ALTER TABLE, views, RECOVER and the recycle bin, and what shows them.
 
-use super::super::ast::{BoundText, PartitionDef, PartitionValues, Show, StepUnit};
-use super::super::define_ast::{
-    AddPartitions, BinKind, ColumnChange, CreateView, Define, Place, Recover, ShowMore, TableChange,
+use super::super::ast::{
+    AddPartitions, BinKind, BoundText, ClusterStatement, ColumnChange, CreateView, DatabaseStatement, PartitionDef,
+    PartitionValues, Place, Recover, RecycleBinStatement, StepUnit, TableChange, TableStatement, ViewStatement,
 };
 use super::{RowFilter, RowOperator, Statement};
 use super::{bad, good, name, names, not_supported, only, properties, refused, syntax};
 use crate::error::ErrorKind;
 use coffer_table::{Column, ColumnType};
 
-fn define(sql: &str) -> Define {
-    match good(sql) {
-        Statement::Define(define) => define,
-        other => panic!("{sql}: {other:?}"),
-    }
-}
-
 fn change(sql: &str) -> TableChange {
-    match define(&format!("ALTER TABLE d.t {sql}")) {
-        Define::AlterTable { table, change } => {
+    match good(&format!("ALTER TABLE d.t {sql}")) {
+        Statement::Table(TableStatement::AlterTable { table, change }) => {
             assert_eq!(table, name("d.t"));
             change
         }
@@ -80,10 +73,13 @@ fn other_changes_of_tables() {
     assert_eq!(modified("MODIFY PARTITION (*) SET ('replication_num' = '3')"), (Vec::new(), three));
     let renamed = TableChange::RenamePartition { name: "p".to_owned(), to: "q".to_owned() };
     assert_eq!(change("rename partition p q"), renamed);
-    let set = Define::SetDatabase { name: "a".to_owned(), properties: properties(&[("k", "v")]) };
-    assert_eq!(define("ALTER DATABASE a SET PROPERTIES ('k' = 'v')"), set);
-    let database = Define::RenameDatabase { name: "a".to_owned(), to: "b".to_owned() };
-    assert_eq!(define("ALTER DATABASE a RENAME b"), database);
+    let set = Statement::Database(DatabaseStatement::SetDatabase {
+        name: "a".to_owned(),
+        properties: properties(&[("k", "v")]),
+    });
+    assert_eq!(good("ALTER DATABASE a SET PROPERTIES ('k' = 'v')"), set);
+    let database = Statement::Database(DatabaseStatement::RenameDatabase { name: "a".to_owned(), to: "b".to_owned() });
+    assert_eq!(good("ALTER DATABASE a RENAME b"), database);
     refused(&[
         ("alter table t rename `1`", "Incorrect table name '1'"),
         ("alter database a rename `1`", "Incorrect database"),
@@ -123,23 +119,32 @@ fn columns_and_indexes_change() {
         panic!("ADD INDEX")
     };
     assert_eq!((index.name.as_str(), index.kind, if_not_exists), ("i", Some("NGRAM_BF"), false));
-    let other = define("CREATE INDEX i ON d.t (v) USING NGRAM_BF PROPERTIES ('gram_size' = '3')");
+    let other = good("CREATE INDEX i ON d.t (v) USING NGRAM_BF PROPERTIES ('gram_size' = '3')");
     assert_eq!(
         other,
-        Define::AlterTable { table: name("d.t"), change: TableChange::AddIndex { index, if_not_exists } }
+        Statement::Table(TableStatement::AlterTable {
+            table: name("d.t"),
+            change: TableChange::AddIndex { index, if_not_exists }
+        })
     );
     let drop = TableChange::DropIndex { name: "i".to_owned(), if_exists: true };
     assert_eq!(change("DROP INDEX IF EXISTS i"), drop);
-    assert_eq!(define("DROP INDEX IF EXISTS i ON d.t"), Define::AlterTable { table: name("d.t"), change: drop });
+    assert_eq!(
+        good("DROP INDEX IF EXISTS i ON d.t"),
+        Statement::Table(TableStatement::AlterTable { table: name("d.t"), change: drop })
+    );
     let build = TableChange::BuildIndex("i".to_owned());
-    assert_eq!(define("BUILD INDEX i ON d.t"), Define::AlterTable { table: name("d.t"), change: build });
+    assert_eq!(
+        good("BUILD INDEX i ON d.t"),
+        Statement::Table(TableStatement::AlterTable { table: name("d.t"), change: build })
+    );
     let replace = |swap| TableChange::Replace { with: "u".to_owned(), swap };
     assert_eq!(change("REPLACE WITH TABLE u"), replace(true));
     assert_eq!(change("replace with table u properties ('swap' = 'false')"), replace(false));
     assert_eq!(change("MODIFY COMMENT 'c'"), TableChange::Comment("c".to_owned()));
     assert_eq!(change("disable keys"), TableChange::Keys { enable: false });
-    assert_eq!(define("/*!40000 ALTER TABLE `d`.`t` ENABLE KEYS */"), {
-        Define::AlterTable { table: name("d.t"), change: TableChange::Keys { enable: true } }
+    assert_eq!(good("/*!40000 ALTER TABLE `d`.`t` ENABLE KEYS */"), {
+        Statement::Table(TableStatement::AlterTable { table: name("d.t"), change: TableChange::Keys { enable: true } })
     });
     refused(&[(
         "alter table t replace with table u properties ('swop' = 'false')",
@@ -153,18 +158,28 @@ fn views() {
     let view = |or_replace, if_not_exists, columns: &[(&str, &str)], comment: &str, query: &str| {
         let columns = columns.iter().map(|(name, comment)| ((*name).to_owned(), (*comment).to_owned())).collect();
         let (view, comment, query) = (name("d.v"), comment.to_owned(), query.to_owned());
-        Define::CreateView(CreateView { view, alter: false, or_replace, if_not_exists, columns, comment, query })
+        Statement::View(ViewStatement::CreateView(CreateView {
+            view,
+            alter: false,
+            or_replace,
+            if_not_exists,
+            columns,
+            comment,
+            query,
+        }))
     };
-    assert_eq!(define("CREATE VIEW d.v AS SELECT 1;"), view(false, false, &[], "", "SELECT 1"));
+    assert_eq!(good("CREATE VIEW d.v AS SELECT 1;"), view(false, false, &[], "", "SELECT 1"));
     assert_eq!(
-        define("create view if not exists d.v (a comment 'x', b) comment 'y' as with c as (select 1) select * from c"),
+        good("create view if not exists d.v (a comment 'x', b) comment 'y' as with c as (select 1) select * from c"),
         view(false, true, &[("a", "x"), ("b", "")], "y", "with c as (select 1) select * from c")
     );
-    assert_eq!(define("CREATE OR REPLACE VIEW d.v AS (SELECT 1)"), view(true, false, &[], "", "(SELECT 1)"));
-    let Define::CreateView(altered) = define("ALTER VIEW d.v (a) AS SELECT 1") else { panic!("ALTER VIEW") };
+    assert_eq!(good("CREATE OR REPLACE VIEW d.v AS (SELECT 1)"), view(true, false, &[], "", "(SELECT 1)"));
+    let Statement::View(ViewStatement::CreateView(altered)) = good("ALTER VIEW d.v (a) AS SELECT 1") else {
+        panic!("ALTER VIEW")
+    };
     assert!(altered.alter && altered.or_replace && altered.columns.len() == 1);
-    let drop = |if_exists| Define::DropView { view: name("v"), if_exists };
-    assert_eq!((define("drop view v"), define("DROP VIEW IF EXISTS v")), (drop(false), drop(true)));
+    let drop = |if_exists| Statement::View(ViewStatement::DropView { view: name("v"), if_exists });
+    assert_eq!((good("drop view v"), good("DROP VIEW IF EXISTS v")), (drop(false), drop(true)));
     refused(&[
         ("create view v as explain select 1", "a view is made of a query"),
         ("create view v as drop table t", "a view is made of a query"),
@@ -179,17 +194,20 @@ fn views() {
 fn what_comes_back_and_what_is_erased() {
     let plain =
         Recover { kind: BinKind::Table, name: "t".to_owned(), database: None, id: None, as_name: None, table: None };
-    let recover = Define::Recover;
-    assert_eq!(define("RECOVER TABLE t"), recover(plain.clone()));
+    let recover = |recover| Statement::RecycleBin(RecycleBinStatement::Recover(recover));
+    assert_eq!(good("RECOVER TABLE t"), recover(plain.clone()));
     let as_name = Some("u".to_owned());
     let full = Recover { database: Some("d".to_owned()), id: Some(7), as_name: as_name.clone(), ..plain.clone() };
-    assert_eq!(define("recover table d.t 7 as u"), recover(full));
-    assert_eq!(define("recover database t"), recover(Recover { kind: BinKind::Database, ..plain.clone() }));
+    assert_eq!(good("recover table d.t 7 as u"), recover(full));
+    assert_eq!(good("recover database t"), recover(Recover { kind: BinKind::Database, ..plain.clone() }));
     let partition = Recover { kind: BinKind::Partition, as_name, table: Some(name("d.x")), ..plain };
-    assert_eq!(define("recover partition t as u from d.x"), recover(partition));
+    assert_eq!(good("recover partition t as u from d.x"), recover(partition));
     for (word, kind) in [("DbId", BinKind::Database), ("tableid", BinKind::Table), ("PartitionId", BinKind::Partition)]
     {
-        assert_eq!(define(&format!("drop catalog recycle bin where '{word}' = 5")), Define::EraseBin { kind, id: 5 });
+        assert_eq!(
+            good(&format!("drop catalog recycle bin where '{word}' = 5")),
+            Statement::RecycleBin(RecycleBinStatement::EraseBin { kind, id: 5 })
+        );
     }
     syntax(&[
         ("recover", "'"),
@@ -205,41 +223,62 @@ fn shows() {
     let named = only("Name", RowOperator::Like, "t%");
     let none = RowFilter::default;
     for (sql, expected) in [
-        ("show catalog recycle bin where Name like 't%'", ShowMore::RecycleBin(named)),
-        ("SHOW DYNAMIC PARTITION TABLES FROM d", ShowMore::DynamicPartitions(Some("d".to_owned()))),
-        ("show create view d.v", ShowMore::CreateView(name("d.v"))),
-        ("show view from t from d", ShowMore::ViewsOf(name("d.t"))),
-        ("show views like 'x'", ShowMore::Views { database: None, like: Some("x".to_owned()) }),
-        ("show data", ShowMore::Data { table: None, filter: none() }),
-        ("show data from d.t", ShowMore::Data { table: Some(name("d.t")), filter: none() }),
+        (
+            "show catalog recycle bin where Name like 't%'",
+            Statement::RecycleBin(RecycleBinStatement::ShowRecycleBin(named)),
+        ),
+        (
+            "SHOW DYNAMIC PARTITION TABLES FROM d",
+            Statement::Table(TableStatement::ShowDynamicPartitions(Some("d".to_owned()))),
+        ),
+        ("show create view d.v", Statement::View(ViewStatement::ShowCreateView(name("d.v")))),
+        ("show view from t from d", Statement::View(ViewStatement::ShowViewsOf(name("d.t")))),
+        (
+            "show views like 'x'",
+            Statement::View(ViewStatement::ShowViews { database: None, like: Some("x".to_owned()) }),
+        ),
+        ("show data", Statement::Table(TableStatement::ShowData { table: None, filter: none() })),
+        ("show data from d.t", Statement::Table(TableStatement::ShowData { table: Some(name("d.t")), filter: none() })),
         (
             "show table status from d like 't%'",
-            ShowMore::TableStatus {
+            Statement::Table(TableStatement::ShowTableStatus {
                 database: Some("d".to_owned()),
                 like: Some("t%".to_owned()),
                 conditions: Vec::new(),
-            },
+            }),
         ),
-        ("show index from t from d", ShowMore::Indexes { table: name("d.t"), filter: none() }),
+        (
+            "show index from t from d",
+            Statement::Table(TableStatement::ShowIndexes { table: name("d.t"), filter: none() }),
+        ),
         (
             "show keys from d.t where Key_name = 'PRIMARY'",
-            ShowMore::Indexes { table: name("d.t"), filter: only("Key_name", RowOperator::Equal, "PRIMARY") },
+            Statement::Table(TableStatement::ShowIndexes {
+                table: name("d.t"),
+                filter: only("Key_name", RowOperator::Equal, "PRIMARY"),
+            }),
         ),
-        ("show alter table column from d", ShowMore::ColumnChanges { database: Some("d".to_owned()), filter: none() }),
-        ("show proc '/dbs/1'", ShowMore::Proc("/dbs/1".to_owned())),
+        (
+            "show alter table column from d",
+            Statement::Table(TableStatement::ShowColumnChanges { database: Some("d".to_owned()), filter: none() }),
+        ),
+        ("show proc '/dbs/1'", Statement::Cluster(ClusterStatement::ShowProc("/dbs/1".to_owned()))),
         (
             "admin show replica distribution from t partition (p)",
-            ShowMore::ReplicaDistribution { table: name("t"), partitions: names(&["p"]) },
+            Statement::Cluster(ClusterStatement::ShowReplicaDistribution {
+                table: name("t"),
+                partitions: names(&["p"]),
+            }),
         ),
         (
             "admin show replica status from t where status != 'OK'",
-            ShowMore::ReplicaStatus {
+            Statement::Cluster(ClusterStatement::ShowReplicaStatus {
                 table: name("t"),
                 partitions: Vec::new(),
                 filter: only("status", RowOperator::NotEqual, "OK"),
-            },
+            }),
         ),
     ] {
-        assert_eq!(good(sql), Statement::Show(Show::More(expected)), "{sql}");
+        assert_eq!(good(sql), expected, "{sql}");
     }
 }

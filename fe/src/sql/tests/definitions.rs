@@ -1,15 +1,15 @@
 //! Databases, tables, the cluster, repositories.
 
 use super::super::ast::{
-    AlterSystem, BoundText, CreateRepository, CreateTable, Index, PartitionBy, PartitionDef, PartitionValues,
-    RepositoryAccess, Statement,
+    AlterSystem, BoundText, ClusterStatement, CreateRepository, CreateTable, DatabaseStatement, Index, PartitionBy,
+    PartitionDef, PartitionValues, RepositoryAccess, RepositoryStatement, SessionStatement, Statement, TableStatement,
 };
 use super::{bad, good, name, names, not_supported, properties, refused, same, syntax};
 use coffer_table::{Column, ColumnType};
 
 fn create(sql: &str) -> CreateTable {
     match good(sql) {
-        Statement::CreateTable(create) => *create,
+        Statement::Table(TableStatement::CreateTable(create)) => *create,
         other => panic!("{sql}: {other:?}"),
     }
 }
@@ -20,17 +20,24 @@ fn column(name: &str, kind: ColumnType) -> Column {
 
 #[test]
 fn databases() {
-    let create =
-        |if_not_exists| Statement::CreateDatabase { name: "d".to_owned(), if_not_exists, properties: properties(&[]) };
-    let drop = |if_exists, force| Statement::DropDatabase { name: "d".to_owned(), if_exists, force };
+    let create = |if_not_exists| {
+        Statement::Database(DatabaseStatement::CreateDatabase {
+            name: "d".to_owned(),
+            if_not_exists,
+            properties: properties(&[]),
+        })
+    };
+    let drop = |if_exists, force| {
+        Statement::Database(DatabaseStatement::DropDatabase { name: "d".to_owned(), if_exists, force })
+    };
     same(&[
         ("create database d", create(false)),
         ("CREATE SCHEMA IF NOT EXISTS `d` DEFAULT CHARACTER SET = utf8mb4 COLLATE utf8mb4_bin;", create(true)),
         ("create database d properties ()", create(false)),
         ("DROP DATABASE d", drop(false, false)),
         ("drop schema if exists d force", drop(true, true)),
-        ("USE d", Statement::Use("d".to_owned())),
-        ("use `d`;", Statement::Use("d".to_owned())),
+        ("USE d", Statement::Session(SessionStatement::Use("d".to_owned()))),
+        ("use `d`;", Statement::Session(SessionStatement::Use("d".to_owned()))),
     ]);
     refused(&[
         ("create database `a b`", "Incorrect database name 'a b'"),
@@ -40,7 +47,14 @@ fn databases() {
     syntax(&[("create database", "'"), ("drop database d x", "x'"), ("use", "'"), ("create database d d", "d'")]);
     let kept = good("create database d properties ('a'='b')");
     let pairs = properties(&[("a", "b")]);
-    assert_eq!(kept, Statement::CreateDatabase { name: "d".to_owned(), if_not_exists: false, properties: pairs });
+    assert_eq!(
+        kept,
+        Statement::Database(DatabaseStatement::CreateDatabase {
+            name: "d".to_owned(),
+            if_not_exists: false,
+            properties: pairs
+        })
+    );
     not_supported(&["use internal.d"]);
 }
 
@@ -234,8 +248,12 @@ fn tables_that_are_refused() {
 
 #[test]
 fn other_table_statements() {
-    let drop = |table: &str, if_exists, force| Statement::DropTable { table: name(table), if_exists, force };
-    let truncate = |partitions: &[&str]| Statement::TruncateTable { table: name("t"), partitions: names(partitions) };
+    let drop = |table: &str, if_exists, force| {
+        Statement::Table(TableStatement::DropTable { table: name(table), if_exists, force })
+    };
+    let truncate = |partitions: &[&str]| {
+        Statement::Table(TableStatement::TruncateTable { table: name("t"), partitions: names(partitions) })
+    };
     same(&[
         ("drop table t", drop("t", false, false)),
         ("DROP TABLE IF EXISTS `d`.\"t\" FORCE", drop("d.t", true, true)),
@@ -244,10 +262,10 @@ fn other_table_statements() {
         ("truncate table t partitions p1", truncate(&["p1"])),
         (
             "ALTER TABLE t SET (\"dynamic_partition.enable\" = \"true\")",
-            Statement::AlterTableSet {
+            Statement::Table(TableStatement::AlterTableSet {
                 table: name("t"),
                 properties: properties(&[("dynamic_partition.enable", "true")]),
-            },
+            }),
         ),
     ]);
     syntax(&[
@@ -269,7 +287,7 @@ fn other_table_statements() {
 
 #[test]
 fn the_cluster() {
-    let system = |change| Statement::AlterSystem(change);
+    let system = |change| Statement::Cluster(ClusterStatement::AlterSystem(change));
     same(&[
         (
             "ALTER SYSTEM ADD BACKEND \"h1:9050\", 'h-2.x:9050'",
@@ -331,22 +349,36 @@ fn the_cluster() {
 #[test]
 fn repositories() {
     let repository = |read_only, access, pairs: &[(&str, &str)]| {
-        Statement::CreateRepository(CreateRepository {
+        Statement::Repository(RepositoryStatement::CreateRepository(CreateRepository {
             name: "r".to_owned(),
             if_not_exists: false,
             read_only,
             access,
             location: "s3://b/p".to_owned(),
             properties: properties(pairs),
+        }))
+    };
+    let dropped =
+        |if_exists| Statement::Repository(RepositoryStatement::DropRepository { name: "r".to_owned(), if_exists });
+    let altered = || {
+        Statement::Repository(RepositoryStatement::AlterRepository {
+            name: "r".to_owned(),
+            properties: properties(&[("a", "b")]),
         })
     };
-    let altered = || Statement::AlterRepository { name: "r".to_owned(), properties: properties(&[("a", "b")]) };
     let limited = |addresses: &[&str]| {
         let (addresses, properties) = (names(addresses), properties(&[("max_bytes_per_second", "1M")]));
-        Statement::AlterSystem(AlterSystem::ModifyBroker { name: "b".to_owned(), addresses, properties })
+        Statement::Cluster(ClusterStatement::AlterSystem(AlterSystem::ModifyBroker {
+            name: "b".to_owned(),
+            addresses,
+            properties,
+        }))
     };
     let twice = "create repository if not exists r with local on location '/r'";
-    assert!(matches!(good(twice), Statement::CreateRepository(CreateRepository { if_not_exists: true, .. })));
+    assert!(matches!(
+        good(twice),
+        Statement::Repository(RepositoryStatement::CreateRepository(CreateRepository { if_not_exists: true, .. }))
+    ));
     same(&[
         ("alter system modify broker b set ('max_bytes_per_second' = '1M')", limited(&[])),
         (
@@ -360,8 +392,8 @@ fn repositories() {
         ("create read only repository r with s3 on location 's3://b/p'", repository(true, RepositoryAccess::S3, &[])),
         ("create repository r with hdfs on location 's3://b/p'", repository(false, RepositoryAccess::Hdfs, &[])),
         ("create repository r with local on location 's3://b/p'", repository(false, RepositoryAccess::Local, &[])),
-        ("drop repository r", Statement::DropRepository { name: "r".to_owned(), if_exists: false }),
-        ("drop repository if exists r", Statement::DropRepository { name: "r".to_owned(), if_exists: true }),
+        ("drop repository r", dropped(false)),
+        ("drop repository if exists r", dropped(true)),
         ("alter repository r properties ('a'='b')", altered()),
         ("ALTER REPOSITORY `r` SET PROPERTIES (\"a\" = \"b\");", altered()),
     ]);

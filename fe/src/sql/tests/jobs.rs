@@ -1,7 +1,7 @@
 //! BACKUP, RESTORE, CANCEL.
 
 use super::super::ast::{
-    Backup, Cancel, DropSnapshot, Objects, Restore, RowCondition, RowOperator, Statement, TableRef,
+    Backup, BackupStatement, Cancel, DropSnapshot, Objects, Restore, RowCondition, RowOperator, Statement, TableRef,
 };
 use super::{name, names, not_supported, properties, refused, same, syntax};
 
@@ -11,12 +11,18 @@ fn table(name: &str, partitions: &[&str], alias: Option<&str>) -> TableRef {
 
 fn backup(label: &str, objects: Objects, pairs: &[(&str, &str)]) -> Statement {
     let (label, repository) = (name(label), "repo".to_owned());
-    Statement::Backup(Backup { label, repository, objects, properties: properties(pairs) })
+    Statement::Backup(BackupStatement::Backup(Backup { label, repository, objects, properties: properties(pairs) }))
 }
 
 fn restore(label: &str, objects: Objects, pairs: &[(&str, &str)]) -> Statement {
     let (label, repository) = (name(label), "repo".to_owned());
-    Statement::Restore(Restore { label, source: None, repository, objects, properties: properties(pairs) })
+    Statement::Backup(BackupStatement::Restore(Restore {
+        label,
+        source: None,
+        repository,
+        objects,
+        properties: properties(pairs),
+    }))
 }
 
 #[test]
@@ -89,7 +95,11 @@ fn backups() {
 fn drops_of_snapshots() {
     let drop = |timestamp: Option<&str>| {
         let (label, repository) = ("l-1:x".to_owned(), "repo".to_owned());
-        Statement::DropSnapshot(DropSnapshot { label, repository, timestamp: timestamp.map(str::to_owned) })
+        Statement::Backup(BackupStatement::DropSnapshot(DropSnapshot {
+            label,
+            repository,
+            timestamp: timestamp.map(str::to_owned),
+        }))
     };
     same(&[
         ("DROP SNAPSHOT `l-1:x` ON repo", drop(None)),
@@ -124,7 +134,9 @@ fn restores() {
         (
             "restore snapshot l from repo database d as e on (table a as b)",
             match restore("e.l", Objects::On(vec![table("a", &[], Some("b"))]), &[]) {
-                Statement::Restore(restore) => Statement::Restore(Restore { source: Some("d".to_owned()), ..restore }),
+                Statement::Backup(BackupStatement::Restore(restore)) => {
+                    Statement::Backup(BackupStatement::Restore(Restore { source: Some("d".to_owned()), ..restore }))
+                }
                 other => other,
             },
         ),
@@ -152,16 +164,19 @@ fn cancels() {
     let of = |database: Option<&str>| Cancel { database: database.map(str::to_owned), label: None };
     let label = |operator| Some(RowCondition { column: "LABEL".to_owned(), operator, value: "x".to_owned() });
     same(&[
-        ("CANCEL BACKUP", Statement::CancelBackup(of(None))),
-        ("cancel backup from d", Statement::CancelBackup(of(Some("d")))),
-        ("cancel restore in `d`;", Statement::CancelRestore(of(Some("d")))),
+        ("CANCEL BACKUP", Statement::Backup(BackupStatement::CancelBackup(of(None)))),
+        ("cancel backup from d", Statement::Backup(BackupStatement::CancelBackup(of(Some("d"))))),
+        ("cancel restore in `d`;", Statement::Backup(BackupStatement::CancelRestore(of(Some("d"))))),
         (
             "CANCEL BACKUP FROM d WHERE LABEL = 'x'",
-            Statement::CancelBackup(Cancel { label: label(RowOperator::Equal), ..of(Some("d")) }),
+            Statement::Backup(BackupStatement::CancelBackup(Cancel {
+                label: label(RowOperator::Equal),
+                ..of(Some("d"))
+            })),
         ),
         (
             "CANCEL RESTORE WHERE LABEL LIKE \"x\"",
-            Statement::CancelRestore(Cancel { label: label(RowOperator::Like), ..of(None) }),
+            Statement::Backup(BackupStatement::CancelRestore(Cancel { label: label(RowOperator::Like), ..of(None) })),
         ),
     ]);
     syntax(&[

@@ -1,6 +1,6 @@
 //! SELECT, EXPLAIN, INSERT, and what concerns the session.
 
-use super::super::ast::{Insert, Statement, TableLock};
+use super::super::ast::{Insert, SessionStatement, Statement, TableLock};
 use super::super::parse;
 use super::{bad, good, name, names, not_supported, same, syntax};
 use crate::error::ErrorKind;
@@ -142,7 +142,9 @@ fn a_long_insert_is_read_by_its_head() {
 #[test]
 fn session_statements() {
     let set = |pairs: &[(&str, &str)]| {
-        Statement::Set(pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect())
+        Statement::Session(SessionStatement::Set(
+            pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        ))
     };
     let lock = |table, write| TableLock { table: name(table), write };
     same(&[
@@ -162,25 +164,29 @@ fn session_statements() {
         ),
         ("/*!40101 SET NAMES utf8 */", set(&[("names", "utf8")])),
         ("/*!40101 SET @OLD=@@CHARACTER_SET_CLIENT */", set(&[("@old", "@@CHARACTER_SET_CLIENT")])),
-        ("begin", Statement::Transaction),
-        ("START TRANSACTION READ ONLY", Statement::Transaction),
-        ("start transaction with consistent snapshot, read write", Statement::Transaction),
-        ("commit work and no chain", Statement::Transaction),
-        ("ROLLBACK", Statement::Transaction),
-        ("SYNC", Statement::Transaction),
-        ("savepoint sp", Statement::Transaction),
-        ("rollback to savepoint `sp`", Statement::Transaction),
-        ("ROLLBACK WORK TO sp", Statement::Transaction),
-        ("release savepoint sp", Statement::Transaction),
+        ("begin", Statement::Session(SessionStatement::Transaction)),
+        ("START TRANSACTION READ ONLY", Statement::Session(SessionStatement::Transaction)),
+        ("start transaction with consistent snapshot, read write", Statement::Session(SessionStatement::Transaction)),
+        ("commit work and no chain", Statement::Session(SessionStatement::Transaction)),
+        ("ROLLBACK", Statement::Session(SessionStatement::Transaction)),
+        ("SYNC", Statement::Session(SessionStatement::Transaction)),
+        ("savepoint sp", Statement::Session(SessionStatement::Transaction)),
+        ("rollback to savepoint `sp`", Statement::Session(SessionStatement::Transaction)),
+        ("ROLLBACK WORK TO sp", Statement::Session(SessionStatement::Transaction)),
+        ("release savepoint sp", Statement::Session(SessionStatement::Transaction)),
         (
             "LOCK TABLES `t` READ /*!32311 LOCAL */,d.u AS x READ, v y low_priority write",
-            Statement::LockTables(vec![lock("t", false), lock("d.u", false), lock("v", true)]),
+            Statement::Session(SessionStatement::LockTables(vec![
+                lock("t", false),
+                lock("d.u", false),
+                lock("v", true),
+            ])),
         ),
-        ("lock table t write", Statement::LockTables(vec![lock("t", true)])),
-        ("unlock tables", Statement::UnlockTables),
-        ("kill 7", Statement::Kill { connection: 7, query_only: false }),
-        ("KILL CONNECTION 7", Statement::Kill { connection: 7, query_only: false }),
-        ("kill query 7", Statement::Kill { connection: 7, query_only: true }),
+        ("lock table t write", Statement::Session(SessionStatement::LockTables(vec![lock("t", true)]))),
+        ("unlock tables", Statement::Session(SessionStatement::UnlockTables)),
+        ("kill 7", Statement::Session(SessionStatement::Kill { connection: 7, query_only: false })),
+        ("KILL CONNECTION 7", Statement::Session(SessionStatement::Kill { connection: 7, query_only: false })),
+        ("kill query 7", Statement::Session(SessionStatement::Kill { connection: 7, query_only: true })),
     ]);
     syntax(&[
         ("set", "'"),

@@ -1,14 +1,11 @@
 //! SHOW and DESC.
 
-use super::super::ast::{RowCondition, RowFilter, RowOperator, Show, Statement};
-use super::{good, name, names, not_supported, only, refused, syntax};
+use super::super::ast::{
+    BackupStatement, ClusterStatement, DatabaseStatement, RepositoryStatement, RowCondition, RowFilter, RowOperator,
+    SessionStatement, Statement, TableStatement,
+};
+use super::{good, name, names, not_supported, only, refused, same, syntax};
 use RowOperator::{Equal, Greater, Like};
-
-fn shows(cases: &[(&str, Show)]) {
-    for (sql, expected) in cases {
-        assert_eq!(good(sql), Statement::Show(expected.clone()), "{sql}");
-    }
-}
 
 fn text(text: &str) -> Option<String> {
     Some(text.to_owned())
@@ -16,23 +13,31 @@ fn text(text: &str) -> Option<String> {
 
 #[test]
 fn databases_and_tables() {
-    let tables = |database: Option<&str>, like: Option<&str>, full| Show::Tables {
-        database: database.map(str::to_owned),
-        like: like.map(str::to_owned),
-        full,
-        conditions: Vec::new(),
+    let tables = |database: Option<&str>, like: Option<&str>, full| {
+        Statement::Table(TableStatement::ShowTables {
+            database: database.map(str::to_owned),
+            like: like.map(str::to_owned),
+            full,
+            conditions: Vec::new(),
+        })
     };
-    let chosen = |database: Option<&str>, full, column: &str, operator, value: &str| Show::Tables {
-        database: database.map(str::to_owned),
-        like: None,
-        full,
-        conditions: vec![RowCondition { column: column.to_owned(), operator, value: value.to_owned() }],
+    let chosen = |database: Option<&str>, full, column: &str, operator, value: &str| {
+        Statement::Table(TableStatement::ShowTables {
+            database: database.map(str::to_owned),
+            like: None,
+            full,
+            conditions: vec![RowCondition { column: column.to_owned(), operator, value: value.to_owned() }],
+        })
     };
-    let columns = |table: &str, like, full| Show::Columns { table: name(table), full, like };
-    shows(&[
-        ("SHOW DATABASES", Show::Databases { like: None }),
-        ("show schemas like 'a%';", Show::Databases { like: text("a%") }),
-        ("show databases where `Database` = 'a_b%'", Show::Databases { like: text("a\\_b\\%") }),
+    let columns =
+        |table: &str, like, full| Statement::Table(TableStatement::ShowColumns { table: name(table), full, like });
+    same(&[
+        ("SHOW DATABASES", Statement::Database(DatabaseStatement::ShowDatabases { like: None })),
+        ("show schemas like 'a%';", Statement::Database(DatabaseStatement::ShowDatabases { like: text("a%") })),
+        (
+            "show databases where `Database` = 'a_b%'",
+            Statement::Database(DatabaseStatement::ShowDatabases { like: text("a\\_b\\%") }),
+        ),
         ("show tables", tables(None, None, false)),
         ("SHOW FULL TABLES FROM `d` LIKE \"t%\"", tables(Some("d"), Some("t%"), true)),
         (
@@ -47,17 +52,23 @@ fn databases_and_tables() {
             "show full tables where table_type != 'VIEW'",
             chosen(None, true, "table_type", RowOperator::NotEqual, "VIEW"),
         ),
-        ("show create table d.t", Show::CreateTable(name("d.t"))),
-        ("show create database d", Show::CreateDatabase("d".to_owned())),
-        ("show create schema if not exists d", Show::CreateDatabase("d".to_owned())),
+        ("show create table d.t", Statement::Table(TableStatement::ShowCreateTable(name("d.t")))),
+        ("show create database d", Statement::Database(DatabaseStatement::ShowCreateDatabase("d".to_owned()))),
+        (
+            "show create schema if not exists d",
+            Statement::Database(DatabaseStatement::ShowCreateDatabase("d".to_owned())),
+        ),
         ("show columns from t", columns("t", None, false)),
         ("show full fields in t from d like 'a%'", columns("d.t", text("a%"), true)),
         ("show columns from t where field = 'a'", columns("t", text("a"), false)),
     ]);
     for sql in ["desc t", "DESCRIBE `t`", "explain t", "desc t all", "describe table t"] {
-        assert_eq!(good(sql), Statement::Describe(name("t")), "{sql}");
+        assert_eq!(good(sql), Statement::Table(TableStatement::Describe(name("t"))), "{sql}");
     }
-    assert_eq!(good("desc information_schema.tables"), Statement::Describe(name("information_schema.tables")));
+    assert_eq!(
+        good("desc information_schema.tables"),
+        Statement::Table(TableStatement::Describe(name("information_schema.tables")))
+    );
     syntax(&[
         ("show", "'"),
         ("show databases like x", "x'"),
@@ -84,8 +95,8 @@ fn partitions_and_tablets() {
         limit: Some(5),
         offset: 2,
     };
-    let partitions = |filter| Show::Partitions { table: name("d.t"), filter };
-    shows(&[
+    let partitions = |filter| Statement::Table(TableStatement::ShowPartitions { table: name("d.t"), filter });
+    same(&[
         ("show partitions from d.t", partitions(RowFilter::default())),
         ("show partitions from d.t where PartitionName like 'p%'", partitions(only("PartitionName", Like, "p%"))),
         (
@@ -98,17 +109,21 @@ fn partitions_and_tablets() {
         ),
         (
             "show tablets from t partition (p1, p2) limit 1",
-            Show::Tablets {
+            Statement::Table(TableStatement::ShowTablets {
                 table: name("t"),
                 partitions: names(&["p1", "p2"]),
                 filter: RowFilter { limit: Some(1), ..RowFilter::default() },
-            },
+            }),
         ),
         (
             "show tablets from t where Version = -1",
-            Show::Tablets { table: name("t"), partitions: vec![], filter: only("Version", Equal, "-1") },
+            Statement::Table(TableStatement::ShowTablets {
+                table: name("t"),
+                partitions: vec![],
+                filter: only("Version", Equal, "-1"),
+            }),
         ),
-        ("show tablet 10010", Show::Tablet(10_010)),
+        ("show tablet 10010", Statement::Table(TableStatement::ShowTablet(10_010))),
     ]);
     syntax(&[
         ("show partitions", "'"),
@@ -123,27 +138,42 @@ fn partitions_and_tablets() {
 
 #[test]
 fn backups_and_restores() {
+    let backup = |database, filter| Statement::Backup(BackupStatement::ShowBackup { database, filter });
     let database = || text("d");
-    let snapshot = |label: Option<&str>, timestamp: Option<&str>| Show::Snapshot {
-        repository: "r".to_owned(),
-        label: label.map(str::to_owned),
-        timestamp: timestamp.map(str::to_owned),
+    let snapshot = |label: Option<&str>, timestamp: Option<&str>| {
+        Statement::Backup(BackupStatement::ShowSnapshot {
+            repository: "r".to_owned(),
+            label: label.map(str::to_owned),
+            timestamp: timestamp.map(str::to_owned),
+        })
     };
-    shows(&[
-        ("SHOW BACKUP", Show::Backup { database: None, filter: RowFilter::default() }),
+    same(&[
+        ("SHOW BACKUP", backup(None, RowFilter::default())),
+        ("show backup from d where snapshotname = \"x\"", backup(database(), only("snapshotname", Equal, "x"))),
+        ("show backup in d where SnapshotName like 'x%'", backup(database(), only("SnapshotName", Like, "x%"))),
         (
-            "show backup from d where snapshotname = \"x\"",
-            Show::Backup { database: database(), filter: only("snapshotname", Equal, "x") },
+            "show restore brief in d",
+            Statement::Backup(BackupStatement::ShowRestore {
+                database: database(),
+                brief: true,
+                filter: RowFilter::default(),
+            }),
         ),
         (
-            "show backup in d where SnapshotName like 'x%'",
-            Show::Backup { database: database(), filter: only("SnapshotName", Like, "x%") },
+            "show restore",
+            Statement::Backup(BackupStatement::ShowRestore {
+                database: None,
+                brief: false,
+                filter: RowFilter::default(),
+            }),
         ),
-        ("show restore brief in d", Show::Restore { database: database(), brief: true, filter: RowFilter::default() }),
-        ("show restore", Show::Restore { database: None, brief: false, filter: RowFilter::default() }),
         (
             "SHOW BRIEF RESTORE FROM d WHERE LABEL = 'x'",
-            Show::Restore { database: database(), brief: true, filter: only("LABEL", Equal, "x") },
+            Statement::Backup(BackupStatement::ShowRestore {
+                database: database(),
+                brief: true,
+                filter: only("LABEL", Equal, "x"),
+            }),
         ),
         ("show snapshot on r", snapshot(None, None)),
         ("show snapshot on `r` where SNAPSHOT = \"l\"", snapshot(Some("l"), None)),
@@ -152,8 +182,11 @@ fn backups_and_restores() {
             snapshot(Some("l"), Some("2018-04-18-19-19-10")),
         ),
         ("show snapshot on r where snapshottype = 'remote' and snapshot = 'l'", snapshot(Some("l"), None)),
-        ("show repositories", Show::Repositories),
-        ("show create repository for r", Show::CreateRepository("r".to_owned())),
+        ("show repositories", Statement::Repository(RepositoryStatement::ShowRepositories)),
+        (
+            "show create repository for r",
+            Statement::Repository(RepositoryStatement::ShowCreateRepository("r".to_owned())),
+        ),
     ]);
     refused(&[
         ("show backup where label = 'x'", "Where clause should like: SnapshotName = \"your_snapshot_name\""),
@@ -178,31 +211,46 @@ fn backups_and_restores() {
 
 #[test]
 fn the_server() {
-    shows(&[
-        ("show frontends", Show::Frontends),
-        ("SHOW BACKENDS;", Show::Backends),
-        ("show broker", Show::Brokers),
-        ("show brokers", Show::Brokers),
-        ("show proc '/backends'", Show::Backends),
-        ("show proc \"/frontends/\"", Show::Frontends),
-        ("show proc '/brokers'", Show::Brokers),
-        ("show processlist", Show::ProcessList { full: false }),
-        ("show full processlist", Show::ProcessList { full: true }),
-        ("show variables", Show::Variables { like: None }),
-        ("show session variables like 'sql_mode'", Show::Variables { like: text("sql_mode") }),
-        ("SHOW GLOBAL VARIABLES WHERE Variable_name = 'a_b'", Show::Variables { like: text("a\\_b") }),
-        ("show variables where variable_name like 'a%'", Show::Variables { like: text("a%") }),
-        ("show variables where Variable_name = 'a' or Variable_name = 'b'", Show::Variables { like: None }),
-        ("show variables where variable_name in ('a', 'b')", Show::Variables { like: None }),
-        ("show global status like 'x'", Show::Status { like: text("x") }),
-        ("show warnings", Show::Warnings),
-        ("show warnings limit 10", Show::Warnings),
-        ("show errors", Show::Errors),
-        ("show engines", Show::Engines),
-        ("show storage engines", Show::Engines),
-        ("show collation where charset = 'utf8'", Show::Collation),
-        ("show character set like 'utf8'", Show::CharacterSet),
-        ("show charset", Show::CharacterSet),
+    same(&[
+        ("show frontends", Statement::Cluster(ClusterStatement::ShowFrontends)),
+        ("SHOW BACKENDS;", Statement::Cluster(ClusterStatement::ShowBackends)),
+        ("show broker", Statement::Cluster(ClusterStatement::ShowBrokers)),
+        ("show brokers", Statement::Cluster(ClusterStatement::ShowBrokers)),
+        ("show proc '/backends'", Statement::Cluster(ClusterStatement::ShowBackends)),
+        ("show proc \"/frontends/\"", Statement::Cluster(ClusterStatement::ShowFrontends)),
+        ("show proc '/brokers'", Statement::Cluster(ClusterStatement::ShowBrokers)),
+        ("show processlist", Statement::Session(SessionStatement::ShowProcessList { full: false })),
+        ("show full processlist", Statement::Session(SessionStatement::ShowProcessList { full: true })),
+        ("show variables", Statement::Session(SessionStatement::ShowVariables { like: None })),
+        (
+            "show session variables like 'sql_mode'",
+            Statement::Session(SessionStatement::ShowVariables { like: text("sql_mode") }),
+        ),
+        (
+            "SHOW GLOBAL VARIABLES WHERE Variable_name = 'a_b'",
+            Statement::Session(SessionStatement::ShowVariables { like: text("a\\_b") }),
+        ),
+        (
+            "show variables where variable_name like 'a%'",
+            Statement::Session(SessionStatement::ShowVariables { like: text("a%") }),
+        ),
+        (
+            "show variables where Variable_name = 'a' or Variable_name = 'b'",
+            Statement::Session(SessionStatement::ShowVariables { like: None }),
+        ),
+        (
+            "show variables where variable_name in ('a', 'b')",
+            Statement::Session(SessionStatement::ShowVariables { like: None }),
+        ),
+        ("show global status like 'x'", Statement::Session(SessionStatement::ShowStatus { like: text("x") })),
+        ("show warnings", Statement::Session(SessionStatement::ShowWarnings)),
+        ("show warnings limit 10", Statement::Session(SessionStatement::ShowWarnings)),
+        ("show errors", Statement::Session(SessionStatement::ShowErrors)),
+        ("show engines", Statement::Session(SessionStatement::ShowEngines)),
+        ("show storage engines", Statement::Session(SessionStatement::ShowEngines)),
+        ("show collation where charset = 'utf8'", Statement::Session(SessionStatement::ShowCollation)),
+        ("show character set like 'utf8'", Statement::Session(SessionStatement::ShowCharacterSet)),
+        ("show charset", Statement::Session(SessionStatement::ShowCharacterSet)),
     ]);
     for sql in [
         "show build index from d where TableName = 't'",
@@ -213,7 +261,7 @@ fn the_server() {
         "show function status",
         "show plugins",
     ] {
-        let Statement::Show(Show::Empty { columns }) = good(sql) else { panic!("{sql}") };
+        let Statement::Session(SessionStatement::ShowEmpty { columns }) = good(sql) else { panic!("{sql}") };
         assert!(!columns.is_empty(), "{sql}");
     }
     not_supported(&["show load", "show data skew from t"]);

@@ -1,0 +1,279 @@
+//! Statement to executor: one exhaustive match per subject.
+
+use super::answer::{Answer, Done, RowSet};
+use super::context::Context;
+use super::session::Session;
+use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
+use super::{
+    account, backup, bin, cluster, ddl, delete, filter, help, insert, names, node_config, privilege, query, repository,
+    restore, settings, show, variables, view,
+};
+use crate::account::Rights;
+use crate::error::{Error, Result, database_denied};
+use crate::meta::state::State;
+use crate::sql::ast::{
+    BackupStatement, ClusterStatement, DatabaseStatement, ObjectName, RecycleBinStatement, RepositoryStatement,
+    SessionStatement, Statement, TableLock, TableStatement, ViewStatement,
+};
+
+/// Run one statement, if the user of the session may.
+pub async fn execute(context: &Context, session: &mut Session, statement: Statement) -> Result<Answer> {
+    privilege::check(context, session, &statement)?;
+    match statement {
+        Statement::Query(sql) => query::query(context, session, &sql).await,
+        Statement::Insert(insert) => insert::insert(context, session, *insert).await,
+        Statement::Delete(delete) => delete::delete(context, session, *delete).await,
+        Statement::Account(statement) => account::run(context, session, statement).await,
+        Statement::Backup(statement) => run_backup(context, session, statement).await,
+        Statement::Cluster(statement) => run_cluster(context, session, statement).await,
+        Statement::Database(statement) => run_database(context, session, statement).await,
+        Statement::RecycleBin(statement) => run_recycle_bin(context, session, statement).await,
+        Statement::Repository(statement) => run_repository(context, session, statement).await,
+        Statement::Session(statement) => run_session(context, session, statement),
+        Statement::Table(statement) => run_table(context, session, statement).await,
+        Statement::View(statement) => run_view(context, session, statement).await,
+    }
+}
+
+async fn run_backup(context: &Context, session: &Session, statement: BackupStatement) -> Result<Answer> {
+    match statement {
+        BackupStatement::Backup(backup) => backup::backup(context, session, backup).await,
+        BackupStatement::Restore(restore) => restore::restore(context, session, restore).await,
+        BackupStatement::CancelBackup(what) => backup::cancel(context, session, &what).await,
+        BackupStatement::CancelRestore(what) => restore::cancel(context, session, &what).await,
+        BackupStatement::DropSnapshot(drop) => backup::drop_snapshot(context, drop).await,
+        BackupStatement::ShowBackup { database, filter } => {
+            backup::show(context, session, database.as_deref(), &filter)
+        }
+        BackupStatement::ShowRestore { database, brief, filter } => {
+            restore::show(context, session, database.as_deref(), (brief, &filter))
+        }
+        BackupStatement::ShowSnapshot { repository, label, timestamp } => {
+            backup::show_snapshot(context, session, &repository, (label.as_deref(), timestamp.as_deref())).await
+        }
+    }
+}
+
+async fn run_cluster(context: &Context, session: &Session, statement: ClusterStatement) -> Result<Answer> {
+    let current = session.database.as_deref();
+    match statement {
+        ClusterStatement::AlterSystem(system) => cluster::alter_system(context, system).await,
+        ClusterStatement::SetFrontendConfig { options, all } => settings::set(context, &options, all),
+        ClusterStatement::NodeConfig(asked) => node_config::run(context, asked).await,
+        ClusterStatement::CleanTrash(named) => cluster::trash::clean(context, &named).await,
+        ClusterStatement::ShowFrontends => Ok(Answer::Rows(frontends::show(context).await)),
+        ClusterStatement::ShowBackends => Ok(Answer::Rows(nodes::backends(context))),
+        ClusterStatement::ShowBrokers => Ok(Answer::Rows(nodes::brokers(context))),
+        ClusterStatement::ShowFrontendConfig { like } => settings::show(context, like.as_deref()).map(Answer::Rows),
+        ClusterStatement::ShowProc(path) => {
+            from_catalog(context, session, |state, _| show::proc_path(context, session, state, &path))
+        }
+        ClusterStatement::ShowReplicaStatus { table, partitions, filter } => {
+            from_catalog(context, session, |state, _| {
+                sizes::replica_status(state, &context.backends, (&table, current), (partitions.as_slice(), &filter))
+            })
+        }
+        ClusterStatement::ShowReplicaDistribution { table, partitions } => {
+            from_catalog(context, session, |state, _| {
+                sizes::replica_distribution(state, &context.backends, (&table, current), &partitions)
+            })
+        }
+    }
+}
+
+async fn run_database(context: &Context, session: &mut Session, statement: DatabaseStatement) -> Result<Answer> {
+    match statement {
+        DatabaseStatement::CreateDatabase { name, if_not_exists, properties } => {
+            ddl::create_database(context, &name, if_not_exists, &properties).await
+        }
+        DatabaseStatement::DropDatabase { name, if_exists, force } => {
+            ddl::drop_database(context, session, &name, (if_exists, force)).await
+        }
+        DatabaseStatement::RenameDatabase { name, to } => ddl::rename_database(context, session, &name, &to).await,
+        DatabaseStatement::SetDatabase { name, properties } => ddl::set_database(context, &name, &properties).await,
+        DatabaseStatement::ShowDatabases { like } => context
+            .meta
+            .view(|state| Ok::<_, Error>(tables::databases(state, &state.rights(&session.who())?, like.as_deref())))
+            .map(Answer::Rows),
+        DatabaseStatement::ShowCreateDatabase(name) => {
+            context.meta.view(|state| tables::create_database(state, &name)).map(Answer::Rows)
+        }
+        DatabaseStatement::ShowTransactions { database, filter } => from_catalog(context, session, |state, rights| {
+            transactions::show(state, (rights, session.database.as_deref()), (database.as_deref(), &filter))
+        }),
+    }
+}
+
+async fn run_recycle_bin(context: &Context, session: &Session, statement: RecycleBinStatement) -> Result<Answer> {
+    match statement {
+        RecycleBinStatement::Recover(recover) => bin::recover(context, session, &recover).await,
+        RecycleBinStatement::EraseBin { kind, id } => bin::erase(context, kind, id).await,
+        RecycleBinStatement::ShowRecycleBin(filter) => {
+            from_catalog(context, session, |state, _| bin::show(state, &context.backends, &filter))
+        }
+    }
+}
+
+async fn run_repository(context: &Context, session: &Session, statement: RepositoryStatement) -> Result<Answer> {
+    match statement {
+        RepositoryStatement::CreateRepository(create) => repository::create(context, create).await,
+        RepositoryStatement::AlterRepository { name, properties } => {
+            repository::alter(context, &name, properties).await
+        }
+        RepositoryStatement::DropRepository { name, if_exists } => repository::drop(context, &name, if_exists).await,
+        RepositoryStatement::ShowRepositories => Ok(repository::show(context)),
+        RepositoryStatement::ShowCreateRepository(name) => repository::show_create(context, session, &name),
+    }
+}
+
+fn run_session(context: &Context, session: &mut Session, statement: SessionStatement) -> Result<Answer> {
+    match statement {
+        SessionStatement::Use(name) => use_database(context, session, name),
+        SessionStatement::Set(assignments) => {
+            variables::set(session, &assignments)?;
+            Ok(Answer::Done(Done { warnings: variables::warnings(session, &assignments), ..Done::default() }))
+        }
+        SessionStatement::Transaction => Ok(Answer::ok()),
+        SessionStatement::LockTables(locks) => lock_tables(context, session, &locks),
+        SessionStatement::UnlockTables => Ok(Answer::warned("UNLOCK TABLES does nothing: no statement locks tables")),
+        SessionStatement::Kill { connection, query_only } => {
+            show::kill(context, session, connection, query_only)?;
+            Ok(Answer::ok())
+        }
+        SessionStatement::Help(topic) => Ok(Answer::Rows(help::help(&topic))),
+        SessionStatement::ShowVariables { like } => Ok(Answer::Rows(server::variables(session, like.as_deref()))),
+        SessionStatement::ShowStatus { like } => Ok(Answer::Rows(server::status(context, session, like.as_deref()))),
+        SessionStatement::ShowWarnings => Ok(Answer::Rows(server::warnings(session))),
+        SessionStatement::ShowErrors => Ok(Answer::Rows(server::errors(session))),
+        SessionStatement::ShowProcessList { full } => server::processes(context, session, full).map(Answer::Rows),
+        SessionStatement::ShowEngines => Ok(Answer::Rows(server::engines())),
+        SessionStatement::ShowCollation => Ok(Answer::Rows(server::collations())),
+        SessionStatement::ShowCharacterSet => Ok(Answer::Rows(server::charsets())),
+        SessionStatement::ShowEmpty { columns } => Ok(Answer::Rows(RowSet::new(columns))),
+    }
+}
+
+async fn run_table(context: &Context, session: &Session, statement: TableStatement) -> Result<Answer> {
+    let current = session.database.as_deref();
+    match statement {
+        TableStatement::CreateTable(table) => ddl::create_table(context, session, &table).await,
+        TableStatement::CreateLike { table, if_not_exists, like } => {
+            privilege::check(context, session, &Statement::Table(TableStatement::ShowCreateTable(like.clone())))?;
+            let create = show::like(context, session, &like, table, if_not_exists)?;
+            ddl::create_table(context, session, &create).await
+        }
+        TableStatement::DropTable { table, if_exists, force } => {
+            ddl::drop_table(context, session, &table, (if_exists, force)).await
+        }
+        TableStatement::TruncateTable { table, partitions } => {
+            ddl::truncate_table(context, session, &table, &partitions).await
+        }
+        TableStatement::AlterTable { table, change } => ddl::alter_table(context, session, &table, &change).await,
+        TableStatement::AlterTableSet { table, properties } => {
+            ddl::alter_table_set(context, session, &table, &properties).await
+        }
+        TableStatement::Describe(table) => show::describe(context, session, &table),
+        TableStatement::ShowTables { database, like, full, conditions } => {
+            let name = (database.as_deref(), current);
+            let all = context
+                .meta
+                .view(|state| tables::tables(state, &state.rights(&session.who())?, name, like.as_deref()))?;
+            tables::chosen(all, conditions, full).map(Answer::Rows)
+        }
+        TableStatement::ShowCreateTable(table) => {
+            context.meta.view(|state| tables::create_table(state, &table, current)).map(Answer::Rows)
+        }
+        TableStatement::ShowColumns { table, full, like } => context
+            .meta
+            .view(|state| tables::columns(state, (&table, current), like.as_deref(), full))
+            .map(Answer::Rows),
+        TableStatement::ShowIndexes { table, filter } => {
+            from_catalog(context, session, |state, _| alterations::indexes(state, (&table, current), &filter))
+        }
+        TableStatement::ShowPartitions { table, filter } => {
+            let all = context.meta.view(|state| tablets::partitions(state, &context.backends, &table, current))?;
+            filter::apply(all, &filter).map(Answer::Rows)
+        }
+        TableStatement::ShowTablets { table, partitions, filter } => {
+            let all = context
+                .meta
+                .view(|state| tablets::tablets(state, &context.backends, (&table, current), &partitions))?;
+            filter::apply(all, &filter).map(Answer::Rows)
+        }
+        TableStatement::ShowTablet(id) => Ok(Answer::Rows(context.meta.view(|state| tablets::tablet(state, id)))),
+        TableStatement::ShowData { table, filter } => from_catalog(context, session, |state, rights| {
+            sizes::data(state, &context.backends, (rights, current), (table.as_ref(), &filter))
+        }),
+        TableStatement::ShowTableStatus { database, like, conditions } => {
+            from_catalog(context, session, |state, rights| {
+                let wanted = (database.as_deref(), like.as_deref(), conditions.as_slice());
+                sizes::table_status(state, &context.backends, (rights, current), wanted)
+            })
+        }
+        TableStatement::ShowDynamicPartitions(given) => from_catalog(context, session, |state, rights| {
+            let sees = |database: &str, table: &str| rights.sees_table(database, table);
+            dynamic::show(state, &context.dynamics, (given.as_deref(), current), sees)
+        }),
+        TableStatement::ShowColumnChanges { database, filter } => from_catalog(context, session, |state, rights| {
+            let sees = |database: &str, table: &str| rights.sees_table(database, table);
+            alterations::column_changes(state, (database.as_deref(), current), sees, &filter)
+        }),
+    }
+}
+
+async fn run_view(context: &Context, session: &Session, statement: ViewStatement) -> Result<Answer> {
+    let current = session.database.as_deref();
+    match statement {
+        ViewStatement::CreateView(create) => view::create(context, session, &create).await,
+        ViewStatement::DropView { view, if_exists } => view::drop(context, session, &view, if_exists).await,
+        ViewStatement::ShowCreateView(name) => {
+            from_catalog(context, session, |state, _| view::show_create(state, &name, current))
+        }
+        ViewStatement::ShowViewsOf(table) => {
+            from_catalog(context, session, |state, rights| view::show_of(state, rights, &table, current))
+        }
+        ViewStatement::ShowViews { database, like } => from_catalog(context, session, |state, rights| {
+            view::show_all(state, rights, (database.as_deref(), current), like.as_deref())
+        }),
+    }
+}
+
+/// Compute rows from a copy of the catalog. The copy is cheap, and a long computation then blocks no change.
+fn from_catalog(
+    context: &Context,
+    session: &Session,
+    rows: impl FnOnce(&State, &Rights<'_>) -> Result<RowSet>,
+) -> Result<Answer> {
+    let state = context.meta.view(State::clone);
+    let who = session.who();
+    let rights = state.rights(&who)?;
+    rows(&state, &rights).map(Answer::Rows)
+}
+
+/// USE, also as a command of the protocol.
+pub fn use_database(context: &Context, session: &mut Session, name: String) -> Result<Answer> {
+    privilege::check(context, session, &Statement::Session(SessionStatement::Use(name.clone())))?;
+    if names::is_system_database(&name) {
+        session.database = Some(names::INFORMATION_SCHEMA.to_owned());
+    } else {
+        context.meta.view(|state| state.database(&name).map(|_| ()))?;
+        session.database = Some(name);
+    }
+    Ok(Answer::ok())
+}
+
+/// LOCK TABLES: dump programs and their dumps send it. Names are looked up, so that typing errors show.
+fn lock_tables(context: &Context, session: &Session, locks: &[TableLock]) -> Result<Answer> {
+    let current = session.database.as_deref();
+    let find = |state: &State, name: &ObjectName| {
+        if let Some(system) = name.database.as_deref().or(current).filter(|name| names::is_system_database(name)) {
+            return Err(database_denied(&session.who().name(), system));
+        }
+        let database = state.database_or_current(name.database.as_deref(), current)?;
+        if database.view(&name.name).is_some() { Ok(()) } else { state.table(name, current).map(|_| ()) }
+    };
+    context.meta.view(|state| locks.iter().try_for_each(|lock| find(state, &lock.table)))?;
+    Ok(Answer::warned(
+        "LOCK TABLES locks nothing: every statement commits by itself, and a query sees tables as they were when it began",
+    ))
+}

@@ -1,0 +1,47 @@
+//! Background task of the leader that erases expired entries from the recycle bin.
+
+use crate::error::Result;
+use crate::exec::context::Context;
+use crate::meta::command::Command;
+use crate::meta::definition::Definition;
+use coffer_stdx::shutdown::Shutdown;
+use coffer_stdx::time::now_ms;
+use std::time::Duration;
+
+/// Time between checks for expired entries.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Entries of the recycle bin that one change removes; the rest goes with the next look.
+const MAX_ERASED: usize = 1_000;
+
+/// Purge the recycle bin while this frontend leads, until `shutdown`.
+pub(crate) async fn run(context: Context, shutdown: Shutdown) {
+    let token = shutdown.token();
+    token.run_until_cancelled(follow(context)).await;
+}
+
+async fn follow(context: Context) {
+    let leadership = context.meta.leadership();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if !leadership.borrow().leading {
+            continue;
+        }
+        if let Err(error) = sweep(&context).await {
+            tracing::warn!(%error, "the recycle bin could not be swept");
+        }
+    }
+}
+
+/// What is in the bin for too long is gone.
+async fn sweep(context: &Context) -> Result<()> {
+    let keep_ms = context.config.catalog_trash_expire_second.get().saturating_mul(1_000);
+    let Some(upto_ms) = now_ms().checked_sub(keep_ms) else { return Ok(()) };
+    let entries = context.meta.view(|state| {
+        let old = state.bin.iter().filter(|(_, entry)| entry.dropped_ms <= upto_ms);
+        old.map(|(id, _)| *id).take(MAX_ERASED).collect::<Vec<u64>>()
+    });
+    if entries.is_empty() {
+        return Ok(());
+    }
+    context.meta.propose(Command::Define(Definition::Erase { entries, upto_ms: Some(upto_ms) })).await.map(|_| ())
+}

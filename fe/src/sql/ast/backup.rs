@@ -1,0 +1,110 @@
+//! Backups, restores and snapshots.
+
+use super::ObjectName;
+use super::clauses::{Properties, RowCondition, RowFilter};
+use coffer_stdx::{Error, Result};
+
+/// A statement about backups, restores and snapshots.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BackupStatement {
+    /// BACKUP SNAPSHOT.
+    Backup(Backup),
+    /// RESTORE SNAPSHOT.
+    Restore(Restore),
+    /// CANCEL BACKUP.
+    CancelBackup(Cancel),
+    /// CANCEL RESTORE.
+    CancelRestore(Cancel),
+    /// DROP SNAPSHOT.
+    DropSnapshot(DropSnapshot),
+    /// SHOW BACKUP [FROM db] [WHERE ...].
+    ShowBackup { database: Option<String>, filter: RowFilter },
+    /// SHOW [BRIEF] RESTORE [FROM db] [WHERE ...].
+    ShowRestore { database: Option<String>, brief: bool, filter: RowFilter },
+    /// SHOW SNAPSHOT ON repo [WHERE ...].
+    ShowSnapshot { repository: String, label: Option<String>, timestamp: Option<String> },
+}
+
+impl BackupStatement {
+    pub(super) fn is_show(&self) -> bool {
+        match self {
+            Self::Backup(_)
+            | Self::Restore(_)
+            | Self::CancelBackup(_)
+            | Self::CancelRestore(_)
+            | Self::DropSnapshot(_) => false,
+            Self::ShowBackup { .. } | Self::ShowRestore { .. } | Self::ShowSnapshot { .. } => true,
+        }
+    }
+}
+
+/// BACKUP SNAPSHOT [db.]label TO repo.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Backup {
+    pub label: ObjectName,
+    pub repository: String,
+    pub objects: Objects,
+    pub properties: Properties,
+}
+
+/// RESTORE SNAPSHOT [db.]label FROM repo [DATABASE db [AS other]].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Restore {
+    pub label: ObjectName,
+    /// The database that the snapshot must be of.
+    pub source: Option<String>,
+    pub repository: String,
+    pub objects: Objects,
+    pub properties: Properties,
+}
+
+/// ON (...) or EXCLUDE (...) or neither.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Objects {
+    All,
+    On(Vec<TableRef>),
+    /// ON (ALL TABLES, ALL VIEWS, ...): all of a kind, and what is named beside.
+    OnKinds {
+        tables: bool,
+        views: bool,
+        named: Vec<TableRef>,
+    },
+    Exclude(Vec<TableRef>),
+}
+
+/// A table of BACKUP or RESTORE: `t [PARTITION (p, ...)] [AS alias]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableRef {
+    pub table: String,
+    /// Empty: all.
+    pub partitions: Vec<String>,
+    /// Only in RESTORE.
+    pub alias: Option<String>,
+}
+
+impl TableRef {
+    /// For one that names a view: Invalid when it names partitions too.
+    pub fn check_as_view(&self) -> Result<()> {
+        if self.partitions.is_empty() {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("'{}' is a view: it has no partitions", self.table)))
+    }
+}
+
+/// `[{FROM | IN} db] [WHERE LABEL {= | LIKE} "x"]`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Cancel {
+    pub database: Option<String>,
+    /// Nothing is cancelled unless the label of the job is this.
+    pub label: Option<RowCondition>,
+}
+
+/// DROP SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DropSnapshot {
+    pub label: String,
+    pub repository: String,
+    /// All of the label when absent.
+    pub timestamp: Option<String>,
+}

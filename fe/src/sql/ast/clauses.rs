@@ -1,0 +1,37 @@
+//! Clauses that statements of several subjects share.
+
+use std::collections::BTreeMap;
+
+/// PROPERTIES ("key" = "value", ...). Keys keep their case; later duplicates are refused by the parser.
+pub type Properties = BTreeMap<String, String>;
+
+/// WHERE / ORDER BY / LIMIT of SHOW statements, applied to the shown columns by name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RowFilter {
+    /// Joined by AND.
+    pub conditions: Vec<RowCondition>,
+    /// Column and whether descending.
+    pub order_by: Vec<(String, bool)>,
+    pub limit: Option<u64>,
+    pub offset: u64,
+}
+
+/// `column op 'value'`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RowCondition {
+    pub column: String,
+    pub operator: RowOperator,
+    pub value: String,
+}
+
+/// How a column is compared. Numbers compare as numbers when both sides are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RowOperator {
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    Like,
+}

@@ -1,0 +1,45 @@
+//! The recycle bin.
+
+use super::ObjectName;
+use super::clauses::RowFilter;
+
+/// A statement about the recycle bin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RecycleBinStatement {
+    /// RECOVER {DATABASE | TABLE | PARTITION} name [id] [AS other] [FROM table].
+    Recover(Recover),
+    /// DROP CATALOG RECYCLE BIN WHERE 'DbId' = 1.
+    EraseBin { kind: BinKind, id: u64 },
+    /// SHOW CATALOG RECYCLE BIN [WHERE NAME ...].
+    ShowRecycleBin(RowFilter),
+}
+
+impl RecycleBinStatement {
+    pub(super) fn is_show(&self) -> bool {
+        match self {
+            Self::Recover(_) | Self::EraseBin { .. } => false,
+            Self::ShowRecycleBin(_) => true,
+        }
+    }
+}
+
+/// What comes back from the recycle bin.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recover {
+    pub kind: BinKind,
+    pub name: String,
+    /// The database of a table, where one is given.
+    pub database: Option<String>,
+    pub id: Option<u64>,
+    pub as_name: Option<String>,
+    /// Of a partition.
+    pub table: Option<ObjectName>,
+}
+
+/// Kinds of things in the recycle bin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BinKind {
+    Database,
+    Table,
+    Partition,
+}

@@ -1,0 +1,223 @@
+//! Tables, with their columns, indexes, partitions and tablets.
+
+use super::ObjectName;
+use super::clauses::{Properties, RowCondition, RowFilter};
+use coffer_table::{Column, Model};
+
+/// A statement about tables, with their columns, indexes, partitions and tablets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TableStatement {
+    /// CREATE TABLE.
+    CreateTable(Box<CreateTable>),
+    /// CREATE TABLE [IF NOT EXISTS] name LIKE other.
+    CreateLike { table: ObjectName, if_not_exists: bool, like: ObjectName },
+    /// DROP TABLE [IF EXISTS] name [FORCE].
+    DropTable { table: ObjectName, if_exists: bool, force: bool },
+    /// TRUNCATE TABLE name [PARTITION (...)].
+    TruncateTable { table: ObjectName, partitions: Vec<String> },
+    /// ALTER TABLE.
+    AlterTable { table: ObjectName, change: TableChange },
+    /// ALTER TABLE name SET ("k" = "v").
+    AlterTableSet { table: ObjectName, properties: Properties },
+    /// DESC table.
+    Describe(ObjectName),
+    /// SHOW [FULL] TABLES [FROM db] [LIKE 'x' | WHERE ...].
+    ShowTables {
+        database: Option<String>,
+        like: Option<String>,
+        full: bool,
+        /// Of `Tables_in_...` and `Table_type`.
+        conditions: Vec<RowCondition>,
+    },
+    /// SHOW CREATE TABLE t.
+    ShowCreateTable(ObjectName),
+    /// SHOW [FULL] COLUMNS FROM t [LIKE 'x'].
+    ShowColumns { table: ObjectName, full: bool, like: Option<String> },
+    /// SHOW INDEX FROM t [FROM db] [WHERE ...].
+    ShowIndexes { table: ObjectName, filter: RowFilter },
+    /// SHOW PARTITIONS FROM t.
+    ShowPartitions { table: ObjectName, filter: RowFilter },
+    /// SHOW TABLETS FROM t [PARTITION (...)].
+    ShowTablets { table: ObjectName, partitions: Vec<String>, filter: RowFilter },
+    /// SHOW TABLET id.
+    ShowTablet(u64),
+    /// SHOW DATA [FROM t] [ORDER BY ...].
+    ShowData { table: Option<ObjectName>, filter: RowFilter },
+    /// SHOW TABLE STATUS [FROM db] [LIKE 'x' | WHERE ...].
+    ShowTableStatus { database: Option<String>, like: Option<String>, conditions: Vec<RowCondition> },
+    /// SHOW DYNAMIC PARTITION TABLES [FROM db].
+    ShowDynamicPartitions(Option<String>),
+    /// SHOW ALTER TABLE COLUMN [FROM db] [WHERE ...]: the last change of each table.
+    ShowColumnChanges { database: Option<String>, filter: RowFilter },
+}
+
+impl TableStatement {
+    pub(super) fn is_show(&self) -> bool {
+        match self {
+            Self::CreateTable(_)
+            | Self::CreateLike { .. }
+            | Self::DropTable { .. }
+            | Self::TruncateTable { .. }
+            | Self::AlterTable { .. }
+            | Self::AlterTableSet { .. }
+            | Self::Describe(_) => false,
+            Self::ShowTables { .. }
+            | Self::ShowCreateTable(_)
+            | Self::ShowColumns { .. }
+            | Self::ShowIndexes { .. }
+            | Self::ShowPartitions { .. }
+            | Self::ShowTablets { .. }
+            | Self::ShowTablet(_)
+            | Self::ShowData { .. }
+            | Self::ShowTableStatus { .. }
+            | Self::ShowDynamicPartitions(_)
+            | Self::ShowColumnChanges { .. } => true,
+        }
+    }
+}
+
+/// CREATE TABLE [IF NOT EXISTS] name (columns) [ENGINE=OLAP] [{DUPLICATE | AGGREGATE | UNIQUE} KEY(...)] [COMMENT] [PARTITION BY ...]
+/// DISTRIBUTED BY ... [PROPERTIES].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreateTable {
+    pub table: ObjectName,
+    pub if_not_exists: bool,
+    /// `key` is set for the key columns only when the clause is present.
+    pub columns: Vec<Column>,
+    /// INDEX among the columns.
+    pub indexes: Vec<Index>,
+    /// The key model and its columns; `None` without the clause (the columns that can be keys are taken).
+    pub keys: Option<(Model, Vec<String>)>,
+    pub comment: String,
+    /// PARTITION BY {RANGE | LIST} (columns) (...).
+    pub partition: Option<PartitionBy>,
+    /// DISTRIBUTED BY HASH(columns); empty for RANDOM.
+    pub bucket_columns: Vec<String>,
+    /// BUCKETS n; `None` when absent or AUTO.
+    pub buckets: Option<u32>,
+    /// BUCKETS AUTO.
+    pub auto_buckets: bool,
+    pub properties: Properties,
+}
+
+/// `INDEX name (columns) [USING kind] [PROPERTIES (...)] [COMMENT "text"]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Index {
+    pub name: String,
+    pub columns: Vec<String>,
+    pub kind: Option<&'static str>,
+    pub properties: Properties,
+    pub comment: String,
+}
+
+/// PARTITION BY RANGE or LIST.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionBy {
+    pub columns: Vec<String>,
+    pub list: bool,
+    pub partitions: Vec<PartitionDef>,
+}
+
+/// One PARTITION definition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionDef {
+    /// Empty for [`PartitionValues::Steps`], which name themselves.
+    pub name: String,
+    pub values: PartitionValues,
+    /// `("replication_num" = "1")` behind the values.
+    pub properties: Properties,
+}
+
+/// The key range of a partition, as text: types are known only with the columns.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PartitionValues {
+    /// VALUES LESS THAN (...); the lower bound is the largest upper bound below it.
+    LessThan(Vec<BoundText>),
+    /// VALUES [(lower), (upper)).
+    Range { lower: Vec<BoundText>, upper: Vec<BoundText> },
+    /// VALUES IN (...): keys, each with a value per column.
+    In(Vec<Vec<BoundText>>),
+    /// FROM (...) TO (...) INTERVAL n [unit]: one partition after the other.
+    Steps { from: String, to: String, every: u32, unit: Option<StepUnit> },
+}
+
+/// How long the partitions of FROM ... TO ... are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StepUnit {
+    Hour,
+    Day,
+    Week,
+    Month,
+    Year,
+}
+
+/// A literal, MAXVALUE, or in lists NULL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BoundText {
+    Value(String),
+    MaxValue,
+    Null,
+}
+
+/// ALTER TABLE name ...
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TableChange {
+    /// ADD PARTITION[S] ...
+    AddPartitions(AddPartitions),
+    /// DROP PARTITION [IF EXISTS] name [FORCE].
+    DropPartition { name: String, if_exists: bool, force: bool },
+    /// MODIFY PARTITION {name | (name, ...) | (*)} SET ("k" = "v"); no names: all of them.
+    ModifyPartitions { names: Vec<String>, properties: Properties },
+    /// RENAME other.
+    Rename(String),
+    /// RENAME PARTITION name other.
+    RenamePartition { name: String, to: String },
+    /// ADD, DROP, MODIFY and RENAME COLUMN.
+    Columns(Vec<ColumnChange>),
+    /// ADD INDEX [IF NOT EXISTS] ...
+    AddIndex { index: Index, if_not_exists: bool },
+    /// DROP INDEX [IF EXISTS] name.
+    DropIndex { name: String, if_exists: bool },
+    /// BUILD INDEX name.
+    BuildIndex(String),
+    /// REPLACE WITH TABLE other [PROPERTIES ("swap" = "true")].
+    Replace { with: String, swap: bool },
+    /// MODIFY COMMENT "text".
+    Comment(String),
+    /// {DISABLE | ENABLE} KEYS, as dumps have them around their rows: accepted, without effect.
+    Keys { enable: bool },
+}
+
+/// What happens to a column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ColumnChange {
+    /// ADD COLUMN definition [FIRST | AFTER column].
+    Add { column: Column, place: Place },
+    /// DROP COLUMN name.
+    Drop(String),
+    /// MODIFY COLUMN definition [FIRST | AFTER column].
+    Modify { column: Column, place: Place },
+    /// RENAME COLUMN name [TO] other.
+    Rename { name: String, to: String },
+    /// MODIFY COLUMN name COMMENT "text".
+    Comment { name: String, comment: String },
+}
+
+/// Where a column goes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Place {
+    /// Where it is; a new one to the end.
+    Same,
+    First,
+    After(String),
+}
+
+/// ADD PARTITION [IF NOT EXISTS] p VALUES ... [("k" = "v")] [DISTRIBUTED BY HASH(c) BUCKETS n].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddPartitions {
+    pub partition: PartitionDef,
+    pub if_not_exists: bool,
+    /// HASH columns when the clause is there; empty for RANDOM.
+    pub bucket_columns: Option<Vec<String>>,
+    pub buckets: Option<u32>,
+}

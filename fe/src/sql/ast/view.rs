@@ -1,0 +1,41 @@
+//! Views.
+
+use super::ObjectName;
+
+/// A statement about views.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ViewStatement {
+    /// CREATE [OR REPLACE] VIEW.
+    CreateView(CreateView),
+    /// DROP VIEW [IF EXISTS] name.
+    DropView { view: ObjectName, if_exists: bool },
+    /// SHOW CREATE VIEW v.
+    ShowCreateView(ObjectName),
+    /// SHOW VIEW FROM t [FROM db]: the views that read a table.
+    ShowViewsOf(ObjectName),
+    /// SHOW VIEWS [FROM db] [LIKE 'x'].
+    ShowViews { database: Option<String>, like: Option<String> },
+}
+
+impl ViewStatement {
+    pub(super) fn is_show(&self) -> bool {
+        match self {
+            Self::CreateView(_) | Self::DropView { .. } => false,
+            Self::ShowCreateView(_) | Self::ShowViewsOf(_) | Self::ShowViews { .. } => true,
+        }
+    }
+}
+
+/// ALTER VIEW, or CREATE [OR REPLACE] VIEW [IF NOT EXISTS] name [(column [COMMENT "text"], ...)] [COMMENT "text"] AS query.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreateView {
+    pub view: ObjectName,
+    /// ALTER: the view is there.
+    pub alter: bool,
+    pub or_replace: bool,
+    pub if_not_exists: bool,
+    /// Names and comments; empty: as the query calls them.
+    pub columns: Vec<(String, String)>,
+    pub comment: String,
+    pub query: String,
+}
