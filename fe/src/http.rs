@@ -94,8 +94,6 @@ fn seen(context: &Context) -> Seen {
     let tables = || state.databases.values().flat_map(|database| database.tables.values());
     let partitions = tables().flat_map(|table| table.partitions.values());
     let tablets = partitions.map(|partition| partition.tablets.len()).sum();
-    let backups = state.backups.values().filter(|job| !job.state.is_over()).count();
-    let restores = state.restores.values().filter(|job| !job.state.is_over()).count();
     let open = state.transactions.values().filter(|transaction| !transaction.state.is_over()).count();
     let backends = state.backends.keys().filter(|id| context.backends.alive(**id)).count();
     let brokers = state.brokers.iter().flat_map(|(name, group)| {
@@ -111,7 +109,7 @@ fn seen(context: &Context) -> Seen {
             ("database", count(state.databases.len())),
             ("table", count(tables().count())),
             ("tablet", count(tablets)),
-            ("running_job", count(backups + restores)),
+            ("running_job", count(state.active_jobs().count())),
             ("open_transaction", count(open)),
         ],
         meta: context.meta.figures(),

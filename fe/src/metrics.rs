@@ -2,6 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::job::LastJobs;
+use crate::meta::jobs::JobKind;
 use crate::raft::Figures;
 use prometheus::{
     Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
@@ -147,9 +148,9 @@ impl Metrics {
             if let Some(at_ms) = jobs.backed_up_ms {
                 self.last_backup.with_label_values(&[database]).set((at_ms / 1_000).cast_signed());
             }
-            for (kind, cancelled) in [("backup", jobs.backup_cancelled), ("restore", jobs.restore_cancelled)] {
-                if let Some(cancelled) = cancelled {
-                    self.last_job_failed.with_label_values(&[database.as_str(), kind]).set(i64::from(cancelled));
+            for kind in JobKind::ALL {
+                if let Some(cancelled) = jobs.cancelled(kind) {
+                    self.last_job_failed.with_label_values(&[database.as_str(), kind.name()]).set(i64::from(cancelled));
                 }
             }
         }

@@ -3,6 +3,7 @@
 
 use crate::config::Config;
 use crate::error::{Error, Result};
+use crate::meta::jobs::JobKind;
 use crate::raft::offline::{self, Offline};
 use clap::Subcommand;
 use coffer_stdx::secret::{MASK, is_secret_key};
@@ -120,10 +121,8 @@ fn dump(offline: &Offline, out: &mut impl Write) -> Result<()> {
     let core = crate::meta::state::State {
         databases: Map::new(),
         transactions: Map::new(),
-        backups: Map::new(),
-        restores: Map::new(),
         bin: Map::new(),
-        ..state.clone()
+        ..state.without_jobs()
     };
     write!(out, "{{\n\"about\": {},\n\"core\": {},\n\"databases\": [", offline.about(), shown(&core)?)?;
     for (at, database) in state.databases.values().enumerate() {
@@ -134,17 +133,21 @@ fn dump(offline: &Offline, out: &mut impl Write) -> Result<()> {
     }
     write!(out, "],\n\"transactions\": ")?;
     list(out, state.transactions.values())?;
-    write!(out, ",\n\"backups\": ")?;
-    list(out, state.backups.values())?;
-    write!(out, ",\n\"restores\": ")?;
-    list(out, state.restores.values())?;
+    for kind in JobKind::ALL {
+        let key = match kind {
+            JobKind::Backup => "backups",
+            JobKind::Restore => "restores",
+        };
+        write!(out, ",\n\"{key}\": ")?;
+        list(out, state.jobs().filter(|job| job.kind() == kind))?;
+    }
     Ok(writeln!(out, "\n}}")?)
 }
 
-fn list<'a, T: Serialize + 'a>(out: &mut impl Write, items: impl Iterator<Item = &'a T>) -> Result<()> {
+fn list<T: Serialize>(out: &mut impl Write, items: impl Iterator<Item = T>) -> Result<()> {
     write!(out, "[")?;
     for (at, item) in items.enumerate() {
-        write!(out, "{}\n{}", if at == 0 { "" } else { "," }, shown(item)?)?;
+        write!(out, "{}\n{}", if at == 0 { "" } else { "," }, shown(&item)?)?;
     }
     Ok(write!(out, "]")?)
 }

@@ -4,6 +4,7 @@
 //! a restore that is not over. A tablet that nobody claims and whose id was given out by this state is garbage; an id that
 //! this state never gave out is left alone.
 
+use crate::meta::jobs::JobRef;
 use crate::meta::state::State;
 use coffer_proto::ids::{JobId, TabletId};
 use std::collections::BTreeSet;
@@ -29,10 +30,7 @@ impl Claims {
 
 /// Which of the jobs that a backend holds something for are over or forgotten.
 pub fn stale_jobs(state: &State, held: &[JobId]) -> Vec<JobId> {
-    let runs = |job: &JobId| {
-        state.backups.get(job).is_some_and(|job| !job.state.is_over())
-            || state.restores.get(job).is_some_and(|job| !job.state.is_over())
-    };
+    let runs = |job: &JobId| state.job(*job).is_some_and(JobRef::is_active);
     held.iter().filter(|job| job.0 < state.next_id && !runs(job)).copied().collect()
 }
 
@@ -45,8 +43,6 @@ pub fn fingerprint(state: &State) -> u64 {
         add(partition.tablets.first().map_or(partition.id.0, |tablet| tablet.id.0));
     }
     state.bin.keys().for_each(|dropped| add(*dropped));
-    let backups = state.backups.values().filter(|job| !job.cleaned).map(|job| job.id);
-    let restores = state.restores.values().filter(|job| !job.state.is_over()).map(|job| job.id);
-    backups.chain(restores).for_each(|job| add(job.0));
+    state.jobs().filter(|job| job.claims_tablets()).for_each(|job| add(job.id().0));
     sum
 }

@@ -9,6 +9,7 @@
 use super::keeping::Place;
 use super::registry::{Registry, Replica};
 use crate::catalog::table::FIRST_VERSION;
+use crate::meta::jobs::JobRef;
 use crate::meta::state::State;
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{BTreeSet, HashMap};
@@ -95,11 +96,9 @@ fn strangers(state: &State, mut held: Vec<Place>) -> Vec<Stranger<'_>> {
         }
     }
     if !found.is_empty() {
-        let backups = state.backups.values().filter(|job| !job.cleaned).flat_map(|job| job.tables.iter());
-        let restores = state.restores.values().filter(|job| !job.state.is_over());
-        let restores = restores.flat_map(|job| job.targets.iter().map(|target| &target.table));
+        let tables = state.jobs().flat_map(JobRef::claimed_tables);
         let pinned: BTreeSet<TabletId> =
-            backups.chain(restores).flat_map(|table| table.tablets().map(|(_, tablet)| tablet.id)).collect();
+            tables.flat_map(|table| table.tablets().map(|(_, tablet)| tablet.id)).collect();
         found.retain(|stranger| !pinned.contains(&stranger.place.0));
     }
     found

@@ -17,6 +17,7 @@ use super::{backup, restore, snapshot};
 use crate::backends::Presence;
 use crate::catalog::job::{BackupJob, BackupState, RestoreState, Sweep, UploadPart};
 use crate::meta::command::Command;
+use crate::meta::jobs::JobRef;
 use crate::meta::rules;
 use crate::meta::state::State;
 use crate::raft::Leadership;
@@ -112,30 +113,32 @@ fn sweeps(state: &State, now_ms: u64) -> (Vec<JobId>, Option<u64>) {
 
 /// Jobs that still need a driver.
 fn open_jobs(state: &State) -> Vec<JobId> {
-    let backups = state.backups.values().filter(|job| !job.cleaned).map(|job| job.id);
-    let restores = state.restores.values().filter(|job| !job.cleaned).map(|job| job.id);
-    backups.chain(restores).collect()
+    state.jobs().filter(|job| !job.is_cleaned()).map(JobRef::id).collect()
 }
 
 /// What of a job's record a plan depends on, short: state, tasks recorded as done, whether it is cleaned up.
 type Stamp = (u8, usize, bool);
 
 fn stamp(state: &State, job: JobId) -> Option<Stamp> {
-    if let Some(job) = state.backups.get(&job) {
-        let done = match &job.state {
-            BackupState::Uploading { parts } => parts.values().filter(|part| part.done.is_some()).count() + parts.len(),
-            _ => 0,
-        };
-        return Some((job.state.step(), done, job.cleaned));
+    match state.job(job)? {
+        JobRef::Backup(job) => {
+            let done = match &job.state {
+                BackupState::Uploading { parts } => {
+                    parts.values().filter(|part| part.done.is_some()).count() + parts.len()
+                }
+                _ => 0,
+            };
+            Some((job.state.step(), done, job.cleaned))
+        }
+        JobRef::Restore(job) => {
+            let done = match &job.state {
+                RestoreState::Downloading { done } => done.len(),
+                RestoreState::Commit => state.unsettled(job),
+                _ => 0,
+            };
+            Some((job.state.step(), done + job.moves.len(), job.cleaned))
+        }
     }
-    let job = state.restores.get(&job)?;
-    let done = match &job.state {
-        RestoreState::Downloading { done } => done.len(),
-        RestoreState::Commit => state.unsettled(job),
-        _ => 0,
-    };
-    let done = done + job.moves.len();
-    Some((job.state.step(), done, job.cleaned))
 }
 
 struct Driver {
@@ -151,10 +154,7 @@ struct Driver {
 
 impl Driver {
     fn new(runner: Runner, job: JobId) -> Driver {
-        let spent = |state: &State| {
-            let backup = state.backups.get(&job).map(|job| job.used_ms);
-            backup.or_else(|| state.restores.get(&job).map(|job| job.used_ms))
-        };
+        let spent = |state: &State| state.job(job).map(JobRef::used_ms);
         Driver {
             spent_ms: runner.meta.view(spent).unwrap_or_default(),
             began_ms: runner.clock.now_ms(),
@@ -220,29 +220,34 @@ impl Driver {
 
     async fn held(&self, when: &str) {
         let (meta, job) = (&self.runner.meta, self.job);
-        hold::wait(&self.runner.config.job_hold_dir, when, || meta.view(|state| hold::name_of(state, job))).await;
+        hold::wait(&self.runner.config.job_hold_dir, when, || {
+            meta.view(|state| state.job(job).map(JobRef::state_name))
+        })
+        .await;
     }
 
     /// `None` when the job needs no driver any more.
     fn plan(&self, facts: &Facts) -> Option<(Vec<Action>, Stamp)> {
         self.runner.meta.view(|state| {
-            let (actions, moved) = if let Some(job) = state.backups.get(&self.job).filter(|job| !job.cleaned) {
-                let moved = match &job.state {
-                    BackupState::Uploading { parts } => {
-                        // What is stored counts, recorded or not yet.
-                        let done = |(number, part): (&u32, &UploadPart)| {
-                            part.done.as_ref().or(self.memory.uploaded.get(number)).map(|done| done.data_bytes)
-                        };
-                        Some(parts.iter().filter_map(done).sum())
-                    }
-                    _ => None,
-                };
-                (backup::plan(job, &self.memory, facts), moved)
-            } else {
-                let job = state.restores.get(&self.job).filter(|job| !job.cleaned)?;
-                let moved = matches!(job.state, RestoreState::Downloading { .. })
-                    .then(|| self.memory.downloaded.values().sum());
-                (restore::plan(job, &self.memory, facts), moved)
+            let (actions, moved) = match state.job(self.job).filter(|job| !job.is_cleaned())? {
+                JobRef::Backup(job) => {
+                    let moved = match &job.state {
+                        BackupState::Uploading { parts } => {
+                            // What is stored counts, recorded or not yet.
+                            let done = |(number, part): (&u32, &UploadPart)| {
+                                part.done.as_ref().or(self.memory.uploaded.get(number)).map(|done| done.data_bytes)
+                            };
+                            Some(parts.iter().filter_map(done).sum())
+                        }
+                        _ => None,
+                    };
+                    (backup::plan(job, &self.memory, facts), moved)
+                }
+                JobRef::Restore(job) => {
+                    let moved = matches!(job.state, RestoreState::Downloading { .. })
+                        .then(|| self.memory.downloaded.values().sum());
+                    (restore::plan(job, &self.memory, facts), moved)
+                }
             };
             self.runner.board.publish(self.job, &self.memory, moved);
             Some((actions, stamp(state, self.job)?))
@@ -253,8 +258,7 @@ impl Driver {
         let (backends, unsettled, repository, mixed) = self.runner.meta.view(|state| {
             let committing = state.restores.get(&self.job).filter(|job| job.state == RestoreState::Commit);
             let backends: Vec<_> = state.backends.values().cloned().collect();
-            let backup = state.backups.get(&self.job).map(|job| job.repository);
-            let repository = backup.or_else(|| state.restores.get(&self.job).map(|job| job.repository));
+            let repository = state.job(self.job).map(JobRef::repository);
             (backends, committing.map_or(0, |job| state.unsettled(job)), repository, state.rules < rules::WHOLE_BIN)
         });
         let repository_away = repository.is_some_and(|id| self.runner.backends.repository_fault(id).is_some());

@@ -2,8 +2,6 @@
 //! `job_hold_dir`, a driver does nothing for jobs in that state; with `UPLOADING.begun` it begins the tasks of the state and
 //! then takes no notice of them. So one can see what becomes of a job whose leader is lost just there.
 
-use crate::meta::state::State;
-use coffer_proto::ids::JobId;
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,12 +21,6 @@ pub(super) async fn wait(dir: &Path, when: &str, state: impl Fn() -> Option<&'st
     {
         tokio::time::sleep(LOOK_EVERY).await;
     }
-}
-
-/// The name of the state of a job, as SHOW shows it.
-pub(super) fn name_of(state: &State, job: JobId) -> Option<&'static str> {
-    let backup = state.backups.get(&job).map(|job| job.state.name());
-    backup.or_else(|| state.restores.get(&job).map(|job| job.state.name()))
 }
 
 #[cfg(test)]

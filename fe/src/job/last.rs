@@ -1,6 +1,7 @@
 //! How the newest jobs of each database ended, for metrics and the alarms on them. Pure.
 
 use crate::catalog::job::{BackupState, RestoreState};
+use crate::meta::jobs::{JobKind, JobRef};
 use crate::meta::state::State;
 use coffer_proto::ids::DbId;
 use std::collections::BTreeMap;
@@ -16,20 +17,32 @@ pub struct LastJobs {
     pub restore_cancelled: Option<bool>,
 }
 
+impl LastJobs {
+    /// Whether the newest job of this kind was cancelled; `None` if none has ended.
+    pub fn cancelled(&self, kind: JobKind) -> Option<bool> {
+        match kind {
+            JobKind::Backup => self.backup_cancelled,
+            JobKind::Restore => self.restore_cancelled,
+        }
+    }
+}
+
 /// Those of every database that had one, by its name.
 pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
     let mut last: BTreeMap<DbId, LastJobs> = BTreeMap::new();
     // Ids grow, so the newest job comes last.
-    for job in state.backups.values().filter(|job| job.state.is_over()) {
-        let last = last.entry(job.db).or_default();
-        let finished = job.state == BackupState::Finished;
-        last.backup_cancelled = Some(!finished);
-        if finished && !job.metadata_only {
-            last.backed_up_ms = Some(job.times.finished);
+    for job in state.jobs().filter(|job| !job.is_active()) {
+        let last = last.entry(job.database()).or_default();
+        match job {
+            JobRef::Backup(job) => {
+                let finished = job.state == BackupState::Finished;
+                last.backup_cancelled = Some(!finished);
+                if finished && !job.metadata_only {
+                    last.backed_up_ms = Some(job.times.finished);
+                }
+            }
+            JobRef::Restore(job) => last.restore_cancelled = Some(job.state != RestoreState::Finished),
         }
-    }
-    for job in state.restores.values().filter(|job| job.state.is_over()) {
-        last.entry(job.db).or_default().restore_cancelled = Some(job.state != RestoreState::Finished);
     }
     last.into_iter().filter_map(|(db, last)| Some((state.databases.get(&db)?.name.clone(), last))).collect()
 }

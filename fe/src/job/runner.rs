@@ -99,8 +99,7 @@ impl Runner {
     /// The properties of the job's repository, as they are now.
     fn properties(&self, job: JobId) -> Option<BTreeMap<String, String>> {
         self.meta.view(|state| {
-            let backup = state.backups.get(&job).map(|job| job.repository);
-            let repository = backup.or_else(|| state.restores.get(&job).map(|job| job.repository))?;
+            let repository = state.job(job)?.repository();
             state.repositories.get(&repository).map(|repository| repository.properties.clone())
         })
     }

@@ -3,8 +3,8 @@
 use crate::catalog::bin::Dropped;
 use crate::catalog::job::{BackupJob, BackupState, RestoreJob};
 use crate::catalog::table::{Partition, Table, Tablet};
+use crate::meta::jobs::{JobRef, RunningJob};
 use crate::meta::state::State;
-use crate::meta::view::{JobKind, RunningJob};
 use coffer_proto::ids::{BackendId, DbId, TableId};
 
 /// A partition, dropped or not.
@@ -55,7 +55,7 @@ impl Leftovers {
             parts.push(format!("{} tablets in the recycle bin", self.in_bin));
         }
         if let Some(job) = &self.job {
-            let kind = if job.kind == JobKind::Backup { "backup" } else { "restore" };
+            let kind = job.kind.name();
             parts.push(format!("{kind} {} with label {}", job.id, job.label));
         }
         (!parts.is_empty()).then(|| parts.join(", "))
@@ -79,11 +79,11 @@ impl State {
             let here = lot.partition.tablets.iter().filter(|tablet| tablet.replicas.contains(&backend)).count() as u64;
             *(if lot.db.is_some() { &mut left.replicas } else { &mut left.in_bin }) += here;
         }
-        let backups = self.backups.values().filter(|job| !job.state.is_over() && backup_on(job, backend));
-        let restores = self.restores.values().filter(|job| !job.state.is_over() && restore_on(job, backend));
-        let backups = backups.map(|job| RunningJob { id: job.id, label: job.label.clone(), kind: JobKind::Backup });
-        let restores = restores.map(|job| RunningJob { id: job.id, label: job.label.clone(), kind: JobKind::Restore });
-        left.job = backups.chain(restores).next();
+        let uses_backend = |job: &JobRef<'_>| match job {
+            JobRef::Backup(job) => backup_on(job, backend),
+            JobRef::Restore(job) => restore_on(job, backend),
+        };
+        left.job = self.active_jobs().find(uses_backend).map(RunningJob::from);
         left
     }
 }

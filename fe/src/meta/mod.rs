@@ -7,6 +7,7 @@ pub mod command;
 mod compact;
 pub mod definition;
 pub mod drain;
+pub mod jobs;
 pub mod requests;
 pub mod rules;
 pub mod state;

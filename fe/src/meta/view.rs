@@ -7,30 +7,13 @@ use crate::catalog::table::{Partition, Table, Tablet};
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::catalog::view::View;
 use crate::error::{self, Error, Result};
+use crate::meta::jobs::JobRef;
 use crate::meta::state::State;
 use crate::sql::ast::ObjectName;
-use coffer_proto::ids::{DbId, JobId, RepositoryId, TableId, TabletId};
+use coffer_proto::ids::{DbId, TableId, TabletId};
 use std::collections::BTreeSet;
 
-/// A job that is not over.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RunningJob {
-    /// Its id.
-    pub id: JobId,
-    /// Its label.
-    pub label: String,
-    /// BACKUP or RESTORE.
-    pub kind: JobKind,
-}
-
-/// Which statement made a job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum JobKind {
-    /// BACKUP.
-    Backup,
-    /// RESTORE.
-    Restore,
-}
+pub use crate::meta::jobs::{JobKind, RunningJob};
 
 /// Where a tablet belongs.
 #[derive(Debug, Clone, Copy)]
@@ -107,26 +90,6 @@ impl State {
         group.ok_or_else(|| error::unknown_broker(name))
     }
 
-    /// The job that runs in a database; there is at most one.
-    pub fn running_job(&self, db: DbId) -> Option<RunningJob> {
-        self.running_jobs().find(|(at, _, _)| *at == db).map(|(_, _, job)| job)
-    }
-
-    /// A job that uses a repository.
-    pub fn running_job_on(&self, repository: RepositoryId) -> Option<RunningJob> {
-        self.running_jobs().find(|(_, on, _)| *on == repository).map(|(_, _, job)| job)
-    }
-
-    fn running_jobs(&self) -> impl Iterator<Item = (DbId, RepositoryId, RunningJob)> {
-        let backups = self.backups.values().filter(|job| !job.state.is_over()).map(|job| {
-            (job.db, job.repository, RunningJob { id: job.id, label: job.label.clone(), kind: JobKind::Backup })
-        });
-        let restores = self.restores.values().filter(|job| !job.state.is_over()).map(|job| {
-            (job.db, job.repository, RunningJob { id: job.id, label: job.label.clone(), kind: JobKind::Restore })
-        });
-        backups.chain(restores)
-    }
-
     /// The restore that will change this table, if one runs.
     pub fn restore_into(&self, table: TableId) -> Option<&crate::catalog::job::RestoreJob> {
         self.restores
@@ -197,15 +160,9 @@ impl State {
     /// Every tablet that the catalog or a job that is not cleaned up needs; any other may be dropped by backends.
     pub fn claimed_tablets(&self) -> BTreeSet<TabletId> {
         let catalog = self.databases.values().flat_map(|database| database.tables.values());
-        let backups = self.backups.values().filter(|job| !job.cleaned).flat_map(|job| job.tables.iter());
-        let restores = self
-            .restores
-            .values()
-            .filter(|job| !job.state.is_over())
-            .flat_map(|job| job.targets.iter().map(|target| &target.table));
+        let jobs = self.jobs().flat_map(JobRef::claimed_tables);
         let dropped = self.bin.values().flat_map(|entry| entry.what.tablets());
-        let claimed =
-            catalog.chain(backups).chain(restores).flat_map(|table| table.tablets().map(|(_, tablet)| tablet.id));
+        let claimed = catalog.chain(jobs).flat_map(|table| table.tablets().map(|(_, tablet)| tablet.id));
         claimed.chain(dropped.map(|tablet| tablet.id)).collect()
     }
 }

@@ -14,6 +14,7 @@ use super::types::SnapshotMeta;
 use crate::catalog::database::Database;
 use crate::catalog::map::Map;
 use crate::error::{Context, Error, Result};
+use crate::meta::jobs::JobKind;
 use crate::meta::rules;
 use crate::meta::state::State;
 use coffer_proto::ids::DbId;
@@ -54,6 +55,13 @@ enum Kind {
     End = 255,
 }
 
+fn job_section(kind: JobKind) -> Kind {
+    match kind {
+        JobKind::Backup => Kind::Backup,
+        JobKind::Restore => Kind::Restore,
+    }
+}
+
 /// Write an image; returns its length.
 pub(super) fn write(out: impl Write, meta: &SnapshotMeta, state: &State) -> Result<u64> {
     let mut writer = Writer { out, hash: blake3::Hasher::new(), bytes: 0, sections: 0, section: Vec::new() };
@@ -61,14 +69,7 @@ pub(super) fn write(out: impl Write, meta: &SnapshotMeta, state: &State) -> Resu
     let version = if state.rules == 0 { VERSION } else { VERSION_WITH_RULES };
     writer.raw(&version.to_le_bytes())?;
     writer.json(Kind::Head, &[], meta)?;
-    let core = State {
-        databases: Map::new(),
-        transactions: Map::new(),
-        backups: Map::new(),
-        restores: Map::new(),
-        bin: Map::new(),
-        ..state.clone()
-    };
+    let core = State { databases: Map::new(), transactions: Map::new(), bin: Map::new(), ..state.without_jobs() };
     writer.json(Kind::Core, &[], &core)?;
     for database in state.databases.values() {
         writer.json(Kind::Database, &[], &Database { tables: Map::new(), ..database.clone() })?;
@@ -76,8 +77,7 @@ pub(super) fn write(out: impl Write, meta: &SnapshotMeta, state: &State) -> Resu
         database.tables.values().try_for_each(|table| writer.json(Kind::Table, &prefix, table))?;
     }
     state.transactions.values().try_for_each(|one| writer.json(Kind::Transaction, &[], one))?;
-    state.backups.values().try_for_each(|one| writer.json(Kind::Backup, &[], one))?;
-    state.restores.values().try_for_each(|one| writer.json(Kind::Restore, &[], one))?;
+    state.jobs().try_for_each(|job| writer.json(job_section(job.kind()), &[], &job))?;
     state.bin.iter().try_for_each(|(id, one)| writer.json(Kind::Bin, &id.to_le_bytes(), one))?;
     writer.end()
 }
@@ -166,12 +166,17 @@ fn add<R: Read>(state: &mut State, kind: u8, body: &[u8], reader: &Reader<'_, R>
     } else if kind == Kind::Transaction as u8 {
         let one: crate::catalog::transaction::Transaction = reader.json(body)?;
         state.transactions.insert(one.id, one);
-    } else if kind == Kind::Backup as u8 {
-        let one: crate::catalog::job::BackupJob = reader.json(body)?;
-        state.backups.insert(one.id, one);
-    } else if kind == Kind::Restore as u8 {
-        let one: crate::catalog::job::RestoreJob = reader.json(body)?;
-        state.restores.insert(one.id, one);
+    } else if let Some(job) = JobKind::ALL.into_iter().find(|job| job_section(*job) as u8 == kind) {
+        match job {
+            JobKind::Backup => {
+                let one: crate::catalog::job::BackupJob = reader.json(body)?;
+                state.backups.insert(one.id, one);
+            }
+            JobKind::Restore => {
+                let one: crate::catalog::job::RestoreJob = reader.json(body)?;
+                state.restores.insert(one.id, one);
+            }
+        }
     } else if kind == Kind::Bin as u8 {
         let (id, json) = body.split_first_chunk::<8>().ok_or_else(|| reader.broken("a dropped object is cut off"))?;
         state.bin.insert(u64::from_le_bytes(*id), reader.json(json)?);

@@ -9,6 +9,7 @@ use crate::error::{Context as _, Error, ErrorKind, Result};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::repository;
+use crate::meta::jobs::{JobKind, JobRef};
 use crate::meta::state::State;
 use crate::sql::ast::DropSnapshot;
 use coffer_proto::ids::RepositoryId;
@@ -127,14 +128,14 @@ fn free(state: &State, repository: &Repository, id: &SnapshotId) -> Result<()> {
     let same_place = |other: RepositoryId| {
         state.repositories.get(&other).is_some_and(|other| repository::is_same(repository, other))
     };
-    let uses = |at: RepositoryId, label: &str, timestamp: &str| {
-        same_place(at) && (label, timestamp) == (id.label(), id.timestamp())
+    let uses = |job: &JobRef<'_>| {
+        job.uses_snapshot()
+            && same_place(job.repository())
+            && (job.label(), job.timestamp()) == (id.label(), id.timestamp())
     };
-    let restores = state.restores.values().filter(|job| !job.state.is_over());
-    let mut restores = restores.filter(|job| uses(job.repository, &job.label, &job.timestamp)).map(|job| job.id);
-    let backups = state.backups.values().filter(|job| job.works_in_repository());
-    let mut backups = backups.filter(|job| uses(job.repository, &job.label, &job.timestamp)).map(|job| job.id);
-    match restores.next().map(|job| ("restore", job)).or_else(|| backups.next().map(|job| ("backup", job))) {
+    // If several jobs use it, the message names a restore.
+    let user = state.jobs().filter(uses).min_by_key(|job| job.kind() != JobKind::Restore);
+    match user.map(|job| (job.kind().name(), job.id())) {
         None => Ok(()),
         Some((kind, job)) => Err(Error::conflict(format!(
             "Snapshot '{}' is in use by {kind} job {job}. Can not drop it; wait for the job or cancel it",

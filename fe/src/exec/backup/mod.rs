@@ -20,6 +20,7 @@ use crate::exec::privilege::need_admin;
 use crate::exec::repository;
 use crate::exec::session::Session;
 use crate::meta::command::{Command, NewBackup};
+use crate::meta::jobs::JobRef;
 use crate::meta::state::State;
 use crate::meta::view::{JobKind, RunningJob, job_in_the_way};
 use crate::sql::ast::{Backup, Cancel, RowCondition, RowFilter, RowOperator};
@@ -153,10 +154,7 @@ pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kin
 /// The running job that a CANCEL means.
 fn meant(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> Result<JobId> {
     let database = state.database_or_current(what.database.as_deref(), current)?;
-    let word = match kind {
-        JobKind::Backup => "backup",
-        JobKind::Restore => "restore",
-    };
+    let word = kind.name();
     let fits =
         |job: &RunningJob| job.kind == kind && what.label.as_ref().is_none_or(|label| is_label(label, &job.label));
     state.running_job(database.id).filter(fits).map(|job| job.id).ok_or_else(|| {
@@ -174,9 +172,9 @@ fn is_label(wanted: &RowCondition, label: &str) -> bool {
 }
 
 fn cancel_text(state: &State, job: JobId) -> String {
-    match state.restores.get(&job) {
-        Some(job) => format!("user cancelled, current state: {}", job.state.name()),
-        None => "user cancelled".to_owned(),
+    match state.job(job) {
+        Some(JobRef::Restore(job)) => format!("user cancelled, current state: {}", job.state.name()),
+        Some(JobRef::Backup(_)) | None => "user cancelled".to_owned(),
     }
 }
 

@@ -10,11 +10,11 @@
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, removal, translated};
 use super::{folder, overlap, store, target, within};
 use crate::catalog::cluster::{Access, Repository};
-use crate::catalog::job::{BackupJob, BackupState};
 use crate::error::{Context as _, Error, Result};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::meta::command::{AlteredRepository, Command, NewRepository};
+use crate::meta::jobs::JobRef;
 use crate::meta::state::State;
 use crate::sql::ast::{CreateRepository, Properties, RepositoryAccess};
 use coffer_proto::ids::RepositoryId;
@@ -281,14 +281,14 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Answ
 
 /// What cancelled backups have not removed from a repository yet, in words. Jobs that run are for `apply` to refuse.
 fn left(state: &State, repository: RepositoryId) -> Vec<String> {
-    let cleaning =
-        |job: &&BackupJob| job.repository == repository && job.state == BackupState::Cancelled && !job.cleaned;
-    let told = state.backups.values().filter(cleaning).map(|job| {
-        format!(
+    let cleaning = state.jobs().filter(|job| job.repository() == repository && job.is_cleaning_repository());
+    let told = cleaning.filter_map(|job| match job {
+        JobRef::Backup(job) => Some(format!(
             "what the cancelled backup '{}' of {} wrote may be left at the location: packs/{} and files with its time in the \
              folder of its label",
             job.label, job.timestamp, job.pack_prefix
-        )
+        )),
+        JobRef::Restore(_) => None,
     });
     told.collect()
 }

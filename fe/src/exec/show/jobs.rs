@@ -5,8 +5,8 @@ use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::session::Session;
 use crate::exec::{backup, restore};
+use crate::meta::jobs::{JobKind, JobRef};
 use crate::meta::state::State;
-use crate::meta::view::JobKind;
 use crate::sql::ast::RowFilter;
 use coffer_proto::ids::DbId;
 
@@ -16,10 +16,12 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &
     Some(match parts {
         [] => Ok(databases(state)),
         [db] => Ok(counts(state, database(db)?.id)),
-        [db, "backup"] => backup::show::rows(context, session, Some(&database(db)?.name), &RowFilter::default()),
-        [db, "restore"] => {
-            restore::show::rows(context, session, Some(&database(db)?.name), (false, &RowFilter::default()))
-        }
+        [db, name] => match JobKind::ALL.into_iter().find(|kind| kind.name() == *name)? {
+            JobKind::Backup => backup::show::rows(context, session, Some(&database(db)?.name), &RowFilter::default()),
+            JobKind::Restore => {
+                restore::show::rows(context, session, Some(&database(db)?.name), (false, &RowFilter::default()))
+            }
+        },
         _ => return None,
     })
 }
@@ -28,8 +30,7 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &
 fn databases(state: &State) -> RowSet {
     let mut set = RowSet::new(["DbId", "DbName", "Backups", "Restores", "Running"]);
     for database in state.databases.values() {
-        let backups = state.backups.values().filter(|job| job.db == database.id).count();
-        let restores = state.restores.values().filter(|job| job.db == database.id).count();
+        let [backups, restores] = JobKind::ALL.map(|kind| states(state, database.id, kind).len());
         let (id, name) = (database.id.to_string(), database.name.clone());
         set.push([id, name, backups.to_string(), restores.to_string(), running(state, database.id)]);
     }
@@ -38,25 +39,24 @@ fn databases(state: &State) -> RowSet {
 
 /// `BACKUP sunday: UPLOADING`; empty while none runs.
 fn running(state: &State, db: DbId) -> String {
-    let Some(job) = state.running_job(db) else { return String::new() };
-    let (word, at) = match job.kind {
-        JobKind::Backup => ("BACKUP", state.backups.get(&job.id).map(|job| job.state.name())),
-        JobKind::Restore => ("RESTORE", state.restores.get(&job.id).map(|job| job.state.name())),
-    };
-    format!("{word} {}: {}", job.label, at.unwrap_or_default())
+    let Some(job) = state.active_jobs().find(|job| job.database() == db) else { return String::new() };
+    format!("{} {}: {}", job.kind().name().to_ascii_uppercase(), job.label(), job.state_name())
+}
+
+/// The state of each job of one kind in a database.
+fn states(state: &State, db: DbId, kind: JobKind) -> Vec<&'static str> {
+    state.jobs().filter(|job| job.database() == db && job.kind() == kind).map(JobRef::state_name).collect()
 }
 
 fn counts(state: &State, db: DbId) -> RowSet {
     let mut set = RowSet::new(["JobType", "Pending", "Running", "Finished", "Cancelled", "Total"]);
-    let backups = state.backups.values().filter(|job| job.db == db).map(|job| job.state.name()).collect();
-    let restores = state.restores.values().filter(|job| job.db == db).map(|job| job.state.name()).collect();
-    let jobs: [(&str, Vec<&str>); 2] = [("backup", backups), ("restore", restores)];
-    for (kind, states) in jobs {
+    for kind in JobKind::ALL {
+        let states = states(state, db, kind);
         let count = |wanted: &str| states.iter().filter(|state| **state == wanted).count();
         let (pending, finished, cancelled) = (count("PENDING"), count("FINISHED"), count("CANCELLED"));
         let running = states.len() - pending - finished - cancelled;
         let numbers = [pending, running, finished, cancelled, states.len()].map(|number| number.to_string());
-        set.push([kind.to_owned()].into_iter().chain(numbers));
+        set.push([kind.name().to_owned()].into_iter().chain(numbers));
     }
     set
 }

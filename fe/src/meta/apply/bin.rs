@@ -69,8 +69,7 @@ pub(super) fn recycle_database(state: &mut State, db: DbId, now_ms: u64) -> Resu
     if let Some(database) = state.databases.remove(&db) {
         put(state, Dropped::Database(database), now_ms);
     }
-    state.backups.retain(|_, job| job.db != db || !job.is_done());
-    state.restores.retain(|_, job| job.db != db || !job.cleaned);
+    state.remove_jobs(|job| job.database() == db && job.is_done());
     Ok(Outcome::Done)
 }
 

@@ -41,8 +41,7 @@ pub(super) fn drop_database(state: &mut State, db: DbId) -> Result<Outcome> {
     state.databases.remove(&db);
     forget_all_of(state, db, None);
     state.transactions.retain(|_, transaction| transaction.db != db);
-    state.backups.retain(|_, job| job.db != db || !job.is_done());
-    state.restores.retain(|_, job| job.db != db || !job.cleaned);
+    state.remove_jobs(|job| job.database() == db && job.is_done());
     Ok(Outcome::Done)
 }
 

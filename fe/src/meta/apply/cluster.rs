@@ -1,7 +1,6 @@
 //! Bootstrap, backends, brokers, repositories and users.
 
 use crate::catalog::cluster::{Access, Backend, Repository, User};
-use crate::catalog::job::{BackupJob, BackupState};
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::meta::command::{NewRepository, Outcome};
@@ -128,13 +127,13 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
             job.label, job.id
         )));
     }
-    let unclean =
-        |job: &&BackupJob| job.repository == repository && job.state == BackupState::Cancelled && !job.cleaned;
-    if let Some(job) = state.backups.values().find(unclean).filter(|_| !leave) {
+    let unclean = state.jobs().find(|job| job.repository() == repository && job.is_cleaning_repository());
+    if let Some(job) = unclean.filter(|_| !leave) {
         return Err(Error::conflict(format!(
             "Backup or restore job is being cleaned up in this repository. Can not drop it: label = {} jobId = {}; \
              try again in a moment",
-            job.label, job.id
+            job.label(),
+            job.id()
         )));
     }
     state.repositories.remove(&repository);

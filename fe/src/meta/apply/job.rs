@@ -8,6 +8,7 @@ use crate::catalog::view::View;
 use crate::error::{self, Error, Result};
 use crate::limits;
 use crate::meta::command::{Counts, NewBackup, Outcome};
+use crate::meta::jobs::{JobMut, JobRef};
 use crate::meta::rules;
 use crate::meta::state::State;
 use crate::meta::view::job_in_the_way;
@@ -174,9 +175,9 @@ pub(super) fn upload_done(state: &mut State, id: JobId, part: u32, manifest: &Ma
 
 /// Time only adds up: what is told twice or late changes nothing.
 pub(super) fn used(state: &mut State, id: JobId, used_ms: u64) -> Result<Outcome> {
-    let known = match state.backups.get_mut(&id) {
-        Some(job) => &mut job.used_ms,
-        None => &mut state.restores.get_mut(&id).ok_or_else(|| unknown(id))?.used_ms,
+    let known = match job_mut(state, id)? {
+        JobMut::Backup(job) => &mut job.used_ms,
+        JobMut::Restore(job) => &mut job.used_ms,
     };
     *known = used_ms.max(*known);
     Ok(Outcome::Done)
@@ -188,52 +189,49 @@ pub(super) fn cancel(state: &mut State, id: JobId, cause: &JobError, now_ms: u64
             "Failed to cancel job: Job with label {label} can not be cancelled. state: {state}"
         )))
     };
-    if let Some(job) = state.backups.get_mut(&id) {
-        if job.state.is_over() {
-            return over(&job.label, job.state.name());
+    let (times, error) = match job_mut(state, id)? {
+        JobMut::Backup(job) => {
+            if job.state.is_over() {
+                return over(&job.label, job.state.name());
+            }
+            job.state = BackupState::Cancelled;
+            (&mut job.times, &mut job.error)
         }
-        job.state = BackupState::Cancelled;
-        job.times.finished = now_ms;
-        job.error.get_or_insert_with(|| cause.clone());
-        return Ok(Outcome::Done);
-    }
-    let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
-    // From COMMITTING on the tables are switched: there is nothing left to cancel.
-    if job.state.is_over() || job.state == RestoreState::Committing {
-        return over(&job.label, job.state.name());
-    }
-    job.state = RestoreState::Cancelled;
-    job.times.finished = now_ms;
-    job.error.get_or_insert_with(|| cause.clone());
+        JobMut::Restore(job) => {
+            // From COMMITTING on the tables are switched: there is nothing left to cancel.
+            if job.state.is_over() || job.state == RestoreState::Committing {
+                return over(&job.label, job.state.name());
+            }
+            job.state = RestoreState::Cancelled;
+            (&mut job.times, &mut job.error)
+        }
+    };
+    times.finished = now_ms;
+    error.get_or_insert_with(|| cause.clone());
     Ok(Outcome::Done)
 }
 
 pub(super) fn cleaned(state: &mut State, id: JobId) -> Result<Outcome> {
-    let (over, db) = if let Some(job) = state.backups.get_mut(&id) {
-        let over = job.state.is_over();
-        if over {
+    let job = state.job(id).ok_or_else(|| unknown(id))?;
+    if job.is_active() {
+        return Err(Error::conflict(format!("job {id} is not over")));
+    }
+    let db = job.database();
+    match job_mut(state, id)? {
+        JobMut::Backup(job) => {
             job.cleaned = true;
             job.tables.clear();
             job.views.clear();
         }
-        (over, job.db)
-    } else {
-        let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
-        let over = job.state.is_over();
-        if over {
+        JobMut::Restore(job) => {
             job.cleaned = true;
             job.targets.clear();
             job.views.clear();
             job.manifests.clear();
         }
-        (over, job.db)
-    };
-    if !over {
-        return Err(Error::conflict(format!("job {id} is not over")));
     }
     if !state.databases.contains_key(&db) {
-        state.backups.retain(|other, job| *other != id || !job.is_done());
-        state.restores.remove(&id);
+        state.remove_jobs(|job| job.id() == id && job.is_done());
     }
     forget_old_jobs(state, db);
     Ok(Outcome::Done)
@@ -264,20 +262,18 @@ pub(super) fn sweep(state: &mut State, id: JobId) -> Result<Outcome> {
 /// Keep the youngest jobs of a database; those that are not over, or still own something, always stay. Cancelled backups
 /// whose repository may still have something of them stay too, up to a bound of their own.
 pub(super) fn forget_old_jobs(state: &mut State, db: DbId) {
-    let swept = state.backups.values().filter(|job| job.db == db && job.cleaned && !job.is_done()).map(|job| job.id);
-    let swept: Vec<JobId> = swept.collect();
-    for id in &swept[..swept.len().saturating_sub(limits::MAX_SWEPT_JOBS_PER_DATABASE)] {
-        state.backups.remove(id);
-    }
-    let backups = state.backups.values().filter(|job| job.db == db && job.is_done()).map(|job| job.id);
-    let restores = state.restores.values().filter(|job| job.db == db && job.cleaned).map(|job| job.id);
-    let mut ended: Vec<JobId> = backups.chain(restores).collect();
-    ended.sort_unstable();
-    let extra = ended.len().saturating_sub(limits::MAX_ENDED_JOBS_PER_DATABASE);
-    for id in &ended[..extra] {
-        state.backups.remove(id);
-        state.restores.remove(id);
-    }
+    keep_newest(state, limits::MAX_SWEPT_JOBS_PER_DATABASE, |job| {
+        job.database() == db && job.is_cleaned() && !job.is_done()
+    });
+    keep_newest(state, limits::MAX_ENDED_JOBS_PER_DATABASE, |job| job.database() == db && job.is_done());
+}
+
+/// Of the jobs that match, remove all but the newest `count`.
+fn keep_newest(state: &mut State, count: usize, matches: impl Fn(JobRef<'_>) -> bool) {
+    let mut old: Vec<JobId> = state.jobs().filter(|job| matches(*job)).map(JobRef::id).collect();
+    old.sort_unstable();
+    old.truncate(old.len().saturating_sub(count));
+    state.remove_jobs(|job| old.contains(&job.id()));
 }
 
 /// A late driver changes nothing.
@@ -291,6 +287,10 @@ pub(super) fn no_way(id: JobId, from: &str, to: &str) -> Error {
 
 pub(super) fn unknown(id: JobId) -> Error {
     Error::not_found(format!("job {id} does not exist"))
+}
+
+fn job_mut(state: &mut State, id: JobId) -> Result<JobMut<'_>> {
+    state.job_mut(id).ok_or_else(|| unknown(id))
 }
 
 fn backup_mut(state: &mut State, id: JobId) -> Result<&mut BackupJob> {
