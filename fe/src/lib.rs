@@ -2,7 +2,7 @@
 //!
 //! Modules, bottom to top (each imports only from those above it in this list):
 //! `error config limits account vault | sql | catalog | meta | raft | metrics tools arguments | audit login | backends | custody |
-//! load | query | job | exec | forward | mysql http | node`.
+//! replica | load | query | job | exec | forward | mysql http | node`.
 
 pub mod account;
 pub mod arguments;
@@ -25,6 +25,7 @@ pub mod mysql;
 pub mod node;
 pub mod query;
 pub mod raft;
+pub mod replica;
 pub mod sql;
 pub mod tools;
 pub mod vault;

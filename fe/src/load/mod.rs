@@ -8,25 +8,22 @@
 //! What a crash leaves: before the commit, staged rows on backends that the deadline aborts and discards. After it, a
 //! committed transaction that the next leader publishes. A backend that was away is told when it registers: staged rows
 //! are published or discarded, versions it missed are published in order. A replica that never got the rows of a load does
-//! not advance past it; it answers no reads of later versions until it is repaired ([`repair`]).
+//! not advance past it; it answers no reads of later versions until it is repaired ([`crate::replica::repair`]).
 //!
 //! A two-phase load stops after its first half: precommitted, its rows durable where a commit needs them, until the client
 //! says commit or abort ([`two_phase`]) or its time is over.
 //!
-//! Modules, bottom to top: `majority`, `label`, `elsewhere`, `holds`, `ledger` | `publication`, `repair` | this file | `delete`,
-//! `two_phase`, `publisher`, `drain`, `service`, `http`.
+//! Modules, bottom to top: `majority`, `label`, `elsewhere`, `ledger` | `publication` | this file | `delete`,
+//! `two_phase`, `publisher`, `service`, `http`.
 
 mod delete;
-mod drain;
 mod elsewhere;
-mod holds;
 pub mod http;
 mod label;
 mod ledger;
 mod majority;
 mod publication;
 mod publisher;
-mod repair;
 #[cfg(test)]
 mod sample;
 pub mod service;
@@ -43,18 +40,18 @@ use crate::login::Login;
 use crate::meta::command::{Command, Outcome};
 use crate::meta::state::State;
 use crate::raft::Meta;
+use crate::replica::{Replicas, drain};
 use crate::sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, DbId, TableId, TransactionId};
 use coffer_proto::v1;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
-use holds::Holds;
 use ledger::Ledger;
 use majority::Verdict;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -93,10 +90,8 @@ struct Shared {
     shutdown: Shutdown,
     /// The turn of backends in redirects and INSERTs.
     turn: AtomicUsize,
-    /// Tables into which no load begins just now.
-    holds: Holds,
-    /// How often lost replicas may have been exchanged: loads that wait to become visible wait for others then.
-    moved: AtomicU64,
+    /// Replica moves, which delay loads and change where they are published.
+    replicas: Replicas,
     /// Stream loads, for the audit log.
     ledger: Ledger,
 }
@@ -111,7 +106,7 @@ pub fn start(
 ) -> Loads {
     let loads = Loads::new(meta, backends, config, (login, audit), shutdown.clone());
     shutdown.spawn(publisher::run(loads.clone(), loads.shared.backends.events(), shutdown.clone()));
-    shutdown.spawn(drain::run(loads.clone(), shutdown.clone()));
+    shutdown.spawn(drain::run(loads.shared.replicas.clone(), shutdown.clone()));
     loads
 }
 
@@ -124,8 +119,9 @@ impl Loads {
         shutdown: Shutdown,
     ) -> Loads {
         let turn = AtomicUsize::new(0);
-        let (holds, moved, ledger) = (Holds::default(), AtomicU64::new(0), Ledger::default());
-        let shared = Shared { meta, backends, config, login, audit, shutdown, turn, holds, moved, ledger };
+        let replicas = Replicas::new(meta.clone(), backends.clone(), Arc::clone(&config));
+        let ledger = Ledger::default();
+        let shared = Shared { meta, backends, config, login, audit, shutdown, turn, replicas, ledger };
         Loads { shared: Arc::new(shared) }
     }
 
@@ -162,7 +158,7 @@ impl Loads {
             let (database, table) = state.table(&name, None)?;
             Ok::<_, Error>((database.id, table.id))
         })?;
-        self.shared.holds.wait(table).await;
+        self.shared.replicas.holds().wait(table).await;
         let timeout_s = match u64::from(begin.timeout_s) {
             0 => self.shared.config.load_timeout_s.get(),
             given => given.min(MAX_TIMEOUT_S),

@@ -6,16 +6,16 @@
 //!
 //! Nothing here is durable. A new leader finds committed loads in the state and starts again; repeating a publish that was
 //! done is harmless. Visible loads that a backend missed are found when it registers: from the staged loads it names, and
-//! shortly after from the versions it reports. Replicas that this does not help are copied from others ([`super::repair`]).
+//! shortly after from the versions it reports. Replicas that this does not help are copied from others ([`crate::replica::repair`]).
 
 use super::Loads;
 use super::publication::{Publication, Tracker, lagging};
-use super::repair::{Ended as Repaired, Repairs};
 use crate::backends::Event;
 use crate::catalog::transaction::TransactionState;
 use crate::meta::command::Command;
 use crate::meta::state::State;
 use crate::raft::Leadership;
+use crate::replica::repair::{Ended as Repaired, Repairs};
 use coffer_proto::ids::{BackendId, TableId, TabletId, TransactionId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
@@ -25,7 +25,6 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
@@ -163,7 +162,7 @@ impl Publisher {
 
     /// Take up what was committed, drop what is over.
     fn look(&mut self) {
-        let moved = self.loads.shared.moved.load(Ordering::Relaxed);
+        let moved = self.loads.shared.replicas.moved();
         if moved != std::mem::replace(&mut self.moved, moved) {
             // Other backends hold the replicas now: all that waits is begun again, which repeats what was done.
             self.tracker = Tracker::default();

@@ -3,50 +3,15 @@
 use super::sample::table;
 use super::*;
 use crate::config::Live;
-use crate::meta::command::{NewPartition, NewTable};
 use crate::metrics::Metrics;
+use crate::replica::fixtures::meta_with_table;
 use coffer_proto::v1::{FinishLoadRequest, TabletWritten};
-use coffer_table::{Column, ColumnType, Schema};
-use std::collections::BTreeMap;
+use coffer_table::Schema;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
 pub(super) async fn loads(publish_timeout_ms: u64) -> (Loads, Meta) {
-    let meta = Meta::in_memory();
-    let addresses = (1..4).map(|port| ("b".to_owned(), port)).collect();
-    meta.propose(Command::AddBackends { addresses, now_ms: 0 }).await.unwrap();
-    let replicas: Vec<BackendId> = meta.view(|state| state.backends.keys().copied().collect());
-    let Outcome::Created(db) = meta.propose(Command::CreateDatabase { name: "d".to_owned() }).await.unwrap() else {
-        panic!("no database")
-    };
-    let column = Column {
-        name: "id".to_owned(),
-        kind: ColumnType::Int,
-        nullable: true,
-        default: None,
-        key: true,
-        comment: String::new(),
-        aggregate: None,
-    };
-    let partition =
-        NewPartition { name: "t".to_owned(), range: None, replication_num: 3, placement: vec![replicas; 2] };
-    let new = NewTable {
-        db: DbId(db),
-        name: "t".to_owned(),
-        schema: Schema {
-            columns: vec![column],
-            model: coffer_table::Model::Duplicate,
-            past: coffer_table::Past::default(),
-        },
-        partition_columns: Vec::new(),
-        partitioning: Default::default(),
-        bucket_columns: vec!["id".to_owned()],
-        properties: BTreeMap::new(),
-        comment: String::new(),
-        partitions: vec![partition],
-        now_ms: 0,
-    };
-    meta.propose(Command::CreateTable(new)).await.unwrap();
+    let meta = meta_with_table().await.unwrap();
     let publish_timeout_ms = Live::new(publish_timeout_ms);
     let config = Arc::new(Config { publish_timeout_ms, ..Config::default() });
     let backends = Backends::disconnected(Arc::clone(&config));
@@ -212,4 +177,17 @@ async fn rows_go_to_a_backend_that_answers() {
     let error = first_open(vec![dead.clone()], |backend| &backend.http).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.message().contains(&dead.http), "{error}");
+}
+
+#[tokio::test]
+async fn a_load_waits_while_its_table_is_held_for_a_replica_move() {
+    let (loads, meta) = loads(1).await;
+    let table = meta.view(|state| state.database("d").unwrap().table("t").unwrap().id);
+    let hold = loads.shared.replicas.holds().hold(vec![table]);
+    let request = begin("l");
+    let mut load = Box::pin(loads.begin(&request));
+    assert!(futures::FutureExt::now_or_never(&mut load).is_none());
+    assert!(meta.view(|state| state.transactions.is_empty()));
+    drop(hold);
+    load.await.unwrap();
 }

@@ -13,6 +13,7 @@ mod drain;
 mod frontends;
 mod job;
 mod partition;
+mod recover;
 mod repository;
 mod restore;
 #[cfg(test)]
@@ -148,7 +149,7 @@ fn define(state: &mut State, definition: &Definition) -> Result<Outcome> {
         Definition::RecycleTable { db, table, now_ms } => bin::recycle_table(state, (*db, *table), *now_ms),
         Definition::RecycleDatabase { db, now_ms } => bin::recycle_database(state, *db, *now_ms),
         Definition::Recover { entry, name, now_ms, views } => {
-            bin::recover(state, *entry, (name.as_deref(), views.as_ref()), *now_ms)
+            recover::recover(state, *entry, (name.as_deref(), views.as_ref()), *now_ms)
         }
         Definition::Erase { entries, upto_ms } => bin::erase(state, entries, *upto_ms),
         Definition::CreateView(new) => view::create(state, new),

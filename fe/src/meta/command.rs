@@ -11,9 +11,11 @@ use crate::catalog::table::Partitioning;
 use crate::meta::definition::Definition;
 use coffer_proto::ids::{BackendId, DbId, JobId, PartitionId, RepositoryId, TableId, TabletId, TransactionId};
 use coffer_stdx::{Error, ErrorKind};
-use coffer_table::{KeyRange, Schema};
+use coffer_table::Schema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+
+pub use crate::meta::definition::{NewPartition, Placement};
 
 /// A change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -379,9 +381,6 @@ pub struct Counts {
     pub rows: u64,
 }
 
-/// Where the tablets of one partition go: backends per bucket.
-pub type Placement = Vec<Vec<BackendId>>;
-
 /// CREATE TABLE after all checks that need no state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewTable {
@@ -396,15 +395,6 @@ pub struct NewTable {
     pub comment: String,
     pub partitions: Vec<NewPartition>,
     pub now_ms: u64,
-}
-
-/// One partition of it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct NewPartition {
-    pub name: String,
-    pub range: Option<KeyRange>,
-    pub replication_num: u32,
-    pub placement: Placement,
 }
 
 /// CREATE REPOSITORY after the probe.

@@ -3,11 +3,22 @@
 #![allow(missing_docs, reason = "fields are named after the catalog objects they become")]
 
 use crate::catalog::view::View;
-use crate::meta::command::NewPartition;
-use coffer_proto::ids::{DbId, PartitionId, TableId};
-use coffer_table::Schema;
+use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
+use coffer_table::{KeyRange, Schema};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Where the tablets of one partition go: backends per bucket.
+pub type Placement = Vec<Vec<BackendId>>;
+
+/// A partition to create.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct NewPartition {
+    pub name: String,
+    pub range: Option<KeyRange>,
+    pub replication_num: u32,
+    pub placement: Placement,
+}
 
 /// A change of what the catalog defines.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -5,7 +5,6 @@ use super::core::Core;
 use super::figures::Figures;
 use super::leadership::Leadership;
 use super::machine::Shared;
-use super::opening::{self, Opening};
 use super::peers::Peers;
 use super::proposer::Proposer;
 use super::request;
@@ -20,7 +19,7 @@ use coffer_proto::v1::LeaderMark;
 use coffer_stdx::time::now_ms;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ServerState};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -33,6 +32,23 @@ pub struct Meta {
     leadership: watch::Receiver<Leadership>,
     node_id: NodeId,
     log: Log,
+}
+
+/// What a frontend says of itself.
+#[derive(Debug, Clone, Default)]
+pub struct Opening {
+    /// Where the metadata lies.
+    pub dir: PathBuf,
+    /// "host:port" under which others reach its gRPC service.
+    pub address: String,
+    /// gRPC address of a frontend of the cluster to join, for the first start.
+    pub helper: Option<String>,
+    /// Port of the MySQL service.
+    pub mysql_port: u16,
+    /// Port of the HTTP service.
+    pub http_port: u16,
+    /// When the process started, milliseconds since the epoch.
+    pub started_ms: u64,
 }
 
 /// Where the leader is.
@@ -63,16 +79,6 @@ impl Meta {
         let (sender, leadership) = watch::channel(Leadership { term: 1, leading: true });
         let log = Log::Memory { _leader: Arc::new(sender) };
         Meta { shared: Arc::new(Shared::new(state, 1)), leadership, node_id: 1, log }
-    }
-
-    /// Open a metadata directory and lead; a new directory becomes a new cluster. `address` is this node's gRPC address.
-    pub async fn open(dir: &Path, address: &str) -> Result<Meta> {
-        opening::open_alone(dir, address).await
-    }
-
-    /// Open a metadata directory and take part in its cluster; see [`Opening`].
-    pub async fn take_part(opening: Opening) -> Result<Meta> {
-        opening::open(opening).await
     }
 
     pub(super) fn over(core: Core, opening: Opening) -> Meta {

@@ -7,7 +7,8 @@
 
 use super::figures::{Figures, SnapshotFigures};
 use super::log::LogCounters;
-use super::snapshot::{SnapshotFile, Store};
+use super::snapshot::Store;
+use super::snapshot_file::SnapshotFile;
 use super::types::{Entry, LogId, Membership, NodeId, SnapshotMeta, Stop, TypeConfig, stop};
 use crate::error::{Error, Result};
 use crate::meta::apply::apply;

@@ -1,8 +1,9 @@
 //! The replicated log below the state: openraft with its log and snapshots in files of ours. All that the rest of the
 //! frontend sees of it is [`Meta`].
 //!
-//! Modules, bottom to top: `types`, `image`, `home`, `request` | `log`, `snapshot`, `machine`, `figures`, `storage` | `canvass`,
-//! `hearing`, `peers`, `leadership`, `proposer` | `network`, `core` | `barrier`, `election` | `handle` with `opening` |
+//! Modules, bottom to top: `snapshot_file` |
+//! `types`, `image`, `home`, `request` | `log`, `snapshot`, `machine`, `figures`, `storage` | `canvass`,
+//! `hearing`, `peers`, `leadership`, `proposer` | `network`, `core` | `barrier`, `election` | `handle` | `opening` |
 //! `service`, `membership`, `upgrade`, `offline`.
 
 mod barrier;
@@ -32,6 +33,7 @@ pub mod service;
 #[cfg(test)]
 mod simulation_tests;
 mod snapshot;
+mod snapshot_file;
 mod storage;
 #[cfg(test)]
 mod storage_tests;
@@ -41,10 +43,9 @@ mod types;
 pub mod upgrade;
 
 pub use figures::{Figures, SnapshotFigures};
-pub use handle::{Leader, Meta};
+pub use handle::{Leader, Meta, Opening};
 pub use home::FIRST_NODE;
 pub use leadership::Leadership;
-pub use opening::Opening;
 pub use peers::Peers;
 pub use request::{Request, ahead};
 pub use types::NodeId;

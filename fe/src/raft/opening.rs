@@ -8,7 +8,7 @@
 use super::core::Core;
 use super::election::{Candidate, OverPeers};
 use super::figures::bound_log_bytes;
-use super::handle::Meta;
+use super::handle::{Meta, Opening};
 use super::hearing::Hearing;
 use super::home::{Found, Fresh, Home};
 use super::leadership::{self, Leadership};
@@ -24,30 +24,25 @@ use coffer_proto::v1;
 use coffer_stdx::notify;
 use openraft::{BasicNode, ChangeMembers, Raft, SnapshotPolicy};
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// What a frontend says of itself.
-#[derive(Debug, Clone, Default)]
-pub struct Opening {
-    /// Where the metadata lies.
-    pub dir: PathBuf,
-    /// "host:port" under which others reach its gRPC service.
-    pub address: String,
-    /// gRPC address of a frontend of the cluster to join, for the first start.
-    pub helper: Option<String>,
-    /// Port of the MySQL service.
-    pub mysql_port: u16,
-    /// Port of the HTTP service.
-    pub http_port: u16,
-    /// When the process started, milliseconds since the epoch.
-    pub started_ms: u64,
+impl Meta {
+    /// Open a metadata directory and lead; a new directory becomes a new cluster. `address` is this node's gRPC address.
+    pub async fn open(dir: &Path, address: &str) -> Result<Meta> {
+        open_alone(dir, address).await
+    }
+
+    /// Open a metadata directory and take part in its cluster; see [`Opening`].
+    pub async fn take_part(opening: Opening) -> Result<Meta> {
+        open(opening).await
+    }
 }
 
 /// Open the directory and take part.
-pub(super) async fn open(opening: Opening) -> Result<Meta> {
+async fn open(opening: Opening) -> Result<Meta> {
     let dir = opening.dir.clone();
     let home = Arc::new(match Home::find(&dir)? {
         Found::Known(home) => {
@@ -243,6 +238,6 @@ async fn move_to(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Result<(
 }
 
 /// As [`open`] for a new or known cluster of one: `address` is this node's gRPC address.
-pub(super) async fn open_alone(dir: &Path, address: &str) -> Result<Meta> {
+async fn open_alone(dir: &Path, address: &str) -> Result<Meta> {
     open(Opening { dir: dir.to_owned(), address: address.to_owned(), ..Opening::default() }).await
 }

@@ -5,9 +5,8 @@
 
 use super::core::Core;
 use super::election;
-use super::handle::{Leader, Meta};
+use super::handle::{Leader, Meta, Opening};
 use super::network::{AppendMeta, PieceMeta, entries};
-use super::opening::Opening;
 use super::peers::DROPPED;
 use super::types::{LogId, NodeId};
 use crate::error::{Error, Result};

@@ -1,7 +1,7 @@
 //! Restore jobs: the plan gets its ids, and one entry switches every restored table at once.
 
+use super::bin;
 use super::job::{check_tablets, forget_old_jobs, in_state, no_way, unknown};
-use super::{before, bin};
 use crate::catalog::bin::Dropped;
 use crate::catalog::database::Database;
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView};
@@ -230,7 +230,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     }
     if options.recycle {
         let warnings = if state.rules < rules::WHOLE_BIN {
-            let lost = before::recycle(state, gone, now_ms);
+            let lost = bin::legacy_recycle(state, gone, now_ms);
             if options.settles { lost } else { Vec::new() }
         } else {
             let behind = gone.iter().filter(|one| !bin::is_settled(one)).map(comes_back_behind).collect();

@@ -253,7 +253,7 @@ mod tests {
     use crate::catalog::bin::{BinEntry, Dropped};
     use crate::catalog::cluster::Backend;
     use crate::catalog::table::{COLOCATE_WITH, Table};
-    use crate::load::sample;
+    use crate::replica::fixtures;
     use coffer_proto::ids::PartitionId;
 
     fn ids<const N: usize>(ids: [u64; N]) -> BTreeSet<BackendId> {
@@ -262,7 +262,7 @@ mod tests {
 
     /// Four backends, two of them on one host; the first is leaving.
     fn state(table: Table) -> State {
-        let mut state = sample::state(table);
+        let mut state = fixtures::state(table);
         for (id, host) in [(1, "a"), (2, "b"), (3, "b"), (4, "c")] {
             let backend = Backend {
                 id: BackendId(id),
@@ -298,29 +298,29 @@ mod tests {
 
     #[test]
     fn replicas_go_to_the_least_loaded_that_does_not_hold_them_and_to_another_host_if_possible() {
-        let state = state(at_version(sample::table(&[(1, &[10, 11])], &[1, 2]), 5));
+        let state = state(at_version(fixtures::table(&[(1, &[10, 11])], &[1, 2]), 5));
         let found = planned(&state, &ids([2, 3, 4]));
         assert_eq!(targets(&found), [(10, 4), (11, 4)], "3 is on the host of 2");
         assert_eq!(found.rounds[0].moves[0].sources, [BackendId(2), BackendId(1)]);
-        assert_eq!((&found.rounds[0].key, found.rounds[0].together), (&Key::Table(sample::TABLE), false));
+        assert_eq!((&found.rounds[0].key, found.rounds[0].together), (&Key::Table(fixtures::TABLE), false));
         assert_eq!(targets(&planned(&state, &ids([2, 3]))), [(10, 3), (11, 3)], "if not, on the same");
         let single = state_of_one();
         assert_eq!(targets(&planned(&single, &ids([2, 3, 4]))), [(10, 2), (11, 3), (12, 4)], "spread");
     }
 
     fn state_of_one() -> State {
-        state(at_version(sample::table(&[(1, &[10, 11, 12])], &[1]), 5))
+        state(at_version(fixtures::table(&[(1, &[10, 11, 12])], &[1]), 5))
     }
 
     #[test]
     fn what_cannot_move_is_told_apart() {
-        let state = state(at_version(sample::table(&[(1, &[10])], &[1, 2]), 5));
+        let state = state(at_version(fixtures::table(&[(1, &[10])], &[1, 2]), 5));
         let found = planned(&state, &ids([2]));
         assert!(found.rounds.is_empty() && found.homeless == BTreeSet::from([TabletId(10)]));
         let behind = |_: TabletId, _: BackendId| Replica::At(4);
         let found = plan(&state, &behind, (&ids([2, 4]), &BTreeSet::new()), |_| false);
         assert!(found.rounds.is_empty() && found.sourceless == BTreeSet::from([TabletId(10)]));
-        let found = plan(&state, &healthy, (&ids([2, 4]), &BTreeSet::new()), |key| *key == Key::Table(sample::TABLE));
+        let found = plan(&state, &healthy, (&ids([2, 4]), &BTreeSet::new()), |key| *key == Key::Table(fixtures::TABLE));
         assert_eq!(found, Plan::default(), "under way");
         let mut stays = state;
         stays.backends.values_mut().for_each(|backend| backend.decommissioned = false);
@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn an_empty_tablet_needs_no_source_and_a_round_is_bounded() {
         let tablets: Vec<u64> = (10..110).collect();
-        let state = state(sample::table(&[(1, &tablets)], &[1]));
+        let state = state(fixtures::table(&[(1, &tablets)], &[1]));
         let found = plan(&state, &|_, _| Replica::Missing, (&ids([2, 3, 4]), &BTreeSet::new()), |_| false);
         assert_eq!(found.rounds[0].moves.len(), ROUND_MOVES);
         assert!(found.rounds[0].moves.iter().all(|found| found.sources.is_empty() && found.swap.version == 1));
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn of_two_replicas_that_leave_one_goes_at_a_time() {
-        let mut state = state(at_version(sample::table(&[(1, &[10])], &[1, 2]), 5));
+        let mut state = state(at_version(fixtures::table(&[(1, &[10])], &[1, 2]), 5));
         state.backends.get_mut(&BackendId(2)).unwrap().decommissioned = true;
         let found = planned(&state, &ids([3, 4]));
         assert_eq!(found.rounds[0].moves.len(), 1);
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn a_tablet_gets_more_replicas_one_at_a_time() {
-        let mut table = at_version(sample::table(&[(1, &[10])], &[2]), 5);
+        let mut table = at_version(fixtures::table(&[(1, &[10])], &[2]), 5);
         table.partitions.values_mut().for_each(|partition| partition.replication_num = 3);
         let state = state(table);
         let found = planned(&state, &ids([2, 3, 4]));
@@ -360,7 +360,7 @@ mod tests {
 
     #[test]
     fn what_is_lost_is_made_anew_from_what_is_committed() {
-        let mut table = at_version(sample::table(&[(1, &[10])], &[9, 1, 2]), 5);
+        let mut table = at_version(fixtures::table(&[(1, &[10])], &[9, 1, 2]), 5);
         table.partitions.values_mut().for_each(|partition| partition.committed_version = 6);
         let state = state(table);
         let at = |healthy: &'static [u64]| {
@@ -391,8 +391,8 @@ mod tests {
 
     #[test]
     fn what_is_in_the_recycle_bin_moves_too() {
-        let mut state = state(at_version(sample::table(&[(1, &[10])], &[1]), 5));
-        let database = state.databases.remove(&sample::DB).unwrap();
+        let mut state = state(at_version(fixtures::table(&[(1, &[10])], &[1]), 5));
+        let database = state.databases.remove(&fixtures::DB).unwrap();
         state.bin.insert(1, BinEntry { what: Dropped::Database(database), dropped_ms: 0 });
         assert_eq!(targets(&planned(&state, &ids([2, 3, 4]))), [(10, 2)]);
         // With the loads that were on their way when it was replaced.
@@ -407,7 +407,7 @@ mod tests {
 
     /// A table of a group with two partitions of two buckets.
     fn grouped() -> Table {
-        let mut table = at_version(sample::table(&[(1, &[10, 11]), (2, &[20, 21])], &[1, 2]), 5);
+        let mut table = at_version(fixtures::table(&[(1, &[10, 11]), (2, &[20, 21])], &[1, 2]), 5);
         table.properties.insert(COLOCATE_WITH.to_owned(), "g".to_owned());
         table
     }
@@ -422,7 +422,7 @@ mod tests {
         let found = planned(&state(grouped()), &ids([2, 3, 4]));
         assert_eq!(found.rounds.len(), 2);
         assert!(found.rounds.iter().all(|round| round.together));
-        assert_eq!(found.rounds[0].key, Key::Bucket(sample::DB, "g".to_owned(), 0));
+        assert_eq!(found.rounds[0].key, Key::Bucket(fixtures::DB, "g".to_owned(), 0));
         assert_eq!(targets(&found), [(10, 4), (20, 4), (11, 4), (21, 4)]);
         let bad = |tablet: TabletId, _: BackendId| if tablet.0 == 20 { Replica::Bad } else { Replica::At(5) };
         let found = plan(&state(grouped()), &bad, (&ids([2, 3, 4]), &BTreeSet::new()), |_| false);
@@ -440,6 +440,6 @@ mod tests {
         place(&mut table, 1, 0, [3, 4]);
         let found = planned(&state(table), &ids([2, 3, 4]));
         let apart = found.rounds.iter().find(|round| !round.together).unwrap();
-        assert_eq!((&apart.key, apart.moves.len()), (&Key::Table(sample::TABLE), 1), "a group that is not together");
+        assert_eq!((&apart.key, apart.moves.len()), (&Key::Table(fixtures::TABLE), 1), "a group that is not together");
     }
 }

@@ -14,14 +14,14 @@ const WAIT_AT_MOST: Duration = Duration::from_secs(15);
 
 /// The tables held now.
 #[derive(Debug, Clone)]
-pub(super) struct Holds {
+pub struct Holds {
     patience: Duration,
     held: Arc<watch::Sender<BTreeMap<TableId, u32>>>,
 }
 
 /// Holds tables until it is dropped.
 #[derive(Debug)]
-pub(super) struct Hold {
+pub struct Hold {
     holds: Holds,
     tables: Vec<TableId>,
 }
@@ -34,7 +34,7 @@ impl Default for Holds {
 
 impl Holds {
     /// Let no load into these tables begin.
-    pub(super) fn hold(&self, tables: Vec<TableId>) -> Hold {
+    pub fn hold(&self, tables: Vec<TableId>) -> Hold {
         self.held.send_modify(|held| tables.iter().for_each(|table| *held.entry(*table).or_default() += 1));
         Hold { holds: self.clone(), tables }
     }
@@ -46,7 +46,7 @@ impl Holds {
     }
 
     /// Wait until a table is not held.
-    pub(super) async fn wait(&self, table: TableId) {
+    pub async fn wait(&self, table: TableId) {
         let mut held = self.held.subscribe();
         let free = held.wait_for(|held| !held.contains_key(&table));
         if tokio::time::timeout(self.patience, free).await.is_err() {

@@ -1,7 +1,7 @@
 //! Replicas leave decommissioned backends, while this frontend leads; then the backends leave the cluster. Replicas that are
 //! lost, because their backend was dropped or is dead for too long, are made anew elsewhere in the same way.
 //!
-//! In rounds ([`plan`], [`mover`]): copies are made on other backends, as repairs make them, and take the place of the
+//! In rounds (`plan`, `mover`): copies are made on other backends, as repairs make them, and take the place of the
 //! replicas in the catalog in one entry of the log, which passes over what was loaded into meanwhile. When that was so, the
 //! round copies what is new, then lets no load into its tables begin for a moment, waits for those that are open, copies
 //! once more, which now takes little, and tries again. A round that still fails is tried again later. Nothing is removed
@@ -15,7 +15,7 @@
 mod mover;
 mod plan;
 
-use super::Loads;
+use super::context::Replicas;
 use crate::backends::{Backends, Presence};
 use crate::meta::command::{Command, DrainChange};
 use crate::meta::state::State;
@@ -53,11 +53,11 @@ const SEARCH_EVERY_LOOKS: u64 = 5;
 const MIN_ROOM_BYTES: u64 = 1 << 30;
 
 /// Drain while this frontend leads, until `shutdown`.
-pub(super) async fn run(loads: Loads, shutdown: Shutdown) {
-    let mut leadership = loads.shared.meta.leadership();
+pub async fn run(replicas: Replicas, shutdown: Shutdown) {
+    let mut leadership = replicas.meta.leadership();
     loop {
         if leadership.borrow_and_update().leading {
-            Drain::new(loads.clone()).lead(&mut leadership, &shutdown).await;
+            Drain::new(replicas.clone()).lead(&mut leadership, &shutdown).await;
         }
         if shutdown.is_begun() {
             return;
@@ -86,7 +86,7 @@ enum Ended {
 }
 
 struct Drain {
-    loads: Loads,
+    replicas: Replicas,
     slots: Arc<Slots>,
     running: JoinSet<Ended>,
     keys: HashSet<Key>,
@@ -102,9 +102,9 @@ struct Drain {
 }
 
 impl Drain {
-    fn new(loads: Loads) -> Drain {
+    fn new(replicas: Replicas) -> Drain {
         Drain {
-            loads,
+            replicas,
             slots: Arc::default(),
             running: JoinSet::new(),
             keys: HashSet::new(),
@@ -139,7 +139,7 @@ impl Drain {
     /// Begin what there is to do.
     fn look(&mut self, now: Instant) {
         self.looks += 1;
-        let leaving: Vec<BackendId> = self.loads.shared.meta.view(leaving);
+        let leaving: Vec<BackendId> = self.replicas.meta.view(leaving);
         self.free.retain(|backend, _| leaving.contains(backend));
         if leaving.is_empty() && !self.unrest && !self.looks.is_multiple_of(SEARCH_EVERY_LOOKS) {
             return;
@@ -155,16 +155,16 @@ impl Drain {
             }
             tracing::info!(key = ?round.key, replicas = round.moves.len(), "moving replicas");
             self.keys.insert(round.key.clone());
-            self.running.spawn(go(self.loads.clone(), Arc::clone(&self.slots), round));
+            self.running.spawn(go(self.replicas.clone(), Arc::clone(&self.slots), round));
         }
         for backend in leaving {
-            if self.loads.shared.meta.view(State::clone).leftovers(backend).describe().is_some() {
+            if self.replicas.meta.view(State::clone).leftovers(backend).describe().is_some() {
                 self.free.remove(&backend);
                 continue;
             }
             let since = *self.free.entry(backend).or_insert(now);
             if now >= since + FREE_FOR && self.removing.insert(backend) {
-                let meta = self.loads.shared.meta.clone();
+                let meta = self.replicas.meta.clone();
                 let command = Command::Drain(DrainChange::Remove { backend });
                 self.running
                     .spawn(async move { Ended::Removed { backend, result: meta.propose(command).await.map(|_| ()) } });
@@ -175,10 +175,10 @@ impl Drain {
     fn plan(&self, now: Instant) -> Plan {
         let (keys, after) = (&self.keys, &self.after);
         let busy = |key: &Key| keys.contains(key) || after.get(key).is_some_and(|(after, _)| *after > now);
-        let (backends, config) = (&self.loads.shared.backends, &self.loads.shared.config);
+        let (backends, config) = (&self.replicas.backends, &self.replicas.config);
         let patience = Duration::from_secs(config.tablet_repair_delay_factor_second.get());
         // Of a copy, which is cheap: a look at millions of tablets must not hold up commits.
-        let state = self.loads.shared.meta.view(State::clone);
+        let state = self.replicas.meta.view(State::clone);
         let takes = |backend: &&BackendId| backends.alive(**backend) && has_room(backends, **backend);
         let targets = state.backends.keys().filter(takes).filter(|backend| !self.spared.contains_key(backend));
         let targets = targets.copied().collect();
@@ -240,9 +240,9 @@ fn has_room(backends: &Backends, backend: BackendId) -> bool {
     disks.iter().any(|disk| disk.usable && disk.available_bytes >= MIN_ROOM_BYTES)
 }
 
-async fn go(loads: Loads, slots: Arc<Slots>, round: Round) -> Ended {
+async fn go(replicas: Replicas, slots: Arc<Slots>, round: Round) -> Ended {
     let Round { key, moves, together } = round;
-    let mut mover = Mover::new(loads, slots, together);
+    let mut mover = Mover::new(replicas, slots, together);
     let result = mover.run(moves).await;
     Ended::Round { key, result, faulty: mover.faulty }
 }
@@ -250,8 +250,8 @@ async fn go(loads: Loads, slots: Arc<Slots>, round: Round) -> Ended {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::tests::loads;
     use crate::raft::Meta;
+    use crate::replica::context::disconnected;
     use coffer_proto::ids::TableId;
     use coffer_stdx::Error;
 
@@ -263,8 +263,8 @@ mod tests {
 
     #[tokio::test]
     async fn failures_make_a_round_wait_longer_and_a_backend_that_nothing_refers_to_leaves() {
-        let (loads, meta) = loads(1).await;
-        let (mut drain, now) = (Drain::new(loads), Instant::now());
+        let (replicas, meta) = disconnected().await.unwrap();
+        let (mut drain, now) = (Drain::new(replicas), Instant::now());
         let key = Key::Table(TableId(1));
         for wait in [1, 2, 4, 8, 16, 32, 32] {
             let result = Err(Error::unavailable("no"));

@@ -36,7 +36,7 @@ const PATIENCE_LOOKS: u32 = 6;
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// A replica: which tablet, where.
-pub(super) type Place = (TabletId, BackendId);
+pub type Place = (TabletId, BackendId);
 
 /// A replica that is not what it should be.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,14 +54,16 @@ struct Fault {
 
 /// A copy that ended.
 #[derive(Debug)]
-pub(super) struct Ended {
-    pub(super) place: Place,
-    pub(super) result: Result<()>,
+pub struct Ended {
+    /// The replica.
+    pub place: Place,
+    /// Whether it was repaired.
+    pub result: Result<()>,
 }
 
 /// The repairs of this leader.
 #[derive(Debug, Default)]
-pub(super) struct Repairs {
+pub struct Repairs {
     /// What the last look found, and how many looks before it found the same.
     suspects: HashMap<Place, (Replica, u32)>,
     /// To be copied when there is room.
@@ -75,14 +77,14 @@ pub(super) struct Repairs {
 
 impl Repairs {
     /// Look for faults and begin to copy. `publishing` says whether loads of a table are on their way to a backend.
-    pub(super) fn look(&mut self, state: &State, backends: &Backends, publishing: impl Fn(TableId, BackendId) -> bool) {
+    pub fn look(&mut self, state: &State, backends: &Backends, publishing: impl Fn(TableId, BackendId) -> bool) {
         let faults = backends.look(|replica| faults(state, replica));
         self.judge(faults, Instant::now(), publishing);
         self.begin(state, backends);
     }
 
     /// Begin as many copies as there is room for.
-    pub(super) fn begin(&mut self, state: &State, backends: &Backends) {
+    pub fn begin(&mut self, state: &State, backends: &Backends) {
         for fault in self.choose() {
             let address = |backend: &BackendId| state.backends.get(backend).map(|known| known.address());
             let sources: Vec<String> = fault.sources.iter().filter_map(address).collect();
@@ -154,7 +156,7 @@ impl Repairs {
     }
 
     /// Wait for the end of a copy; `None` at once when none runs.
-    pub(super) async fn next(&mut self) -> Option<Ended> {
+    pub async fn next(&mut self) -> Option<Ended> {
         let ended = self.tasks.join_next().await?;
         match ended {
             Ok(ended) => {
@@ -227,7 +229,7 @@ fn faults(state: &State, replica: &dyn Fn(TabletId, BackendId) -> Replica) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::sample;
+    use crate::replica::fixtures;
 
     const A: BackendId = BackendId(1);
     const B: BackendId = BackendId(2);
@@ -235,9 +237,9 @@ mod tests {
 
     /// Tablets 10 and up in one partition at version 5, each on three backends.
     fn state(tablets: &[u64]) -> State {
-        let mut table = sample::table(&[(1, tablets)], &[1, 2, 3]);
+        let mut table = fixtures::table(&[(1, tablets)], &[1, 2, 3]);
         table.partitions.values_mut().for_each(|partition| partition.visible_version = 5);
-        sample::state(table)
+        fixtures::state(table)
     }
 
     fn found(state: &State, replicas: [Replica; 3]) -> Vec<Fault> {

@@ -1,19 +1,18 @@
 //! One round: copies are made, and take the place of replicas in the catalog.
 //!
 //! A replica that is lost for good is waited for by nobody: its copy is made of the committed version, which may wait for
-//! that very replica to become visible. Whoever publishes is told that replicas were exchanged ([`Shared::moved`]).
+//! that very replica to become visible. Whoever publishes is told that replicas were exchanged ([`Replicas::moved`]).
 
 use super::plan::{self, Move};
 use crate::backends::{Kept, Replica};
-use crate::load::Loads;
 use crate::meta::command::{Command, DrainChange, ReplicaSwap};
 use crate::meta::state::State;
+use crate::replica::context::Replicas;
 use coffer_proto::ids::{BackendId, TableId, TabletId};
 use coffer_proto::v1;
 use coffer_proto::v1::task::Work;
 use coffer_stdx::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -51,7 +50,7 @@ impl Slots {
 
 /// One round.
 pub(super) struct Mover {
-    loads: Loads,
+    replicas: Replicas,
     slots: Arc<Slots>,
     together: bool,
     hold_within: Duration,
@@ -63,9 +62,9 @@ pub(super) struct Mover {
 }
 
 impl Mover {
-    pub(super) fn new(loads: Loads, slots: Arc<Slots>, together: bool) -> Mover {
+    pub(super) fn new(replicas: Replicas, slots: Arc<Slots>, together: bool) -> Mover {
         Mover {
-            loads,
+            replicas,
             slots,
             together,
             hold_within: HOLD_WITHIN,
@@ -100,7 +99,7 @@ impl Mover {
     async fn move_held(&mut self, moves: Vec<Move>) -> Result<()> {
         let tables: BTreeSet<TableId> = moves.iter().map(|found| found.swap.table).collect();
         let wanted: Vec<ReplicaSwap> = moves.iter().map(|found| found.swap).collect();
-        let _hold = self.loads.shared.holds.hold(tables.iter().copied().collect());
+        let _hold = self.replicas.holds().hold(tables.iter().copied().collect());
         if wanted.iter().all(|swap| swap.lost) {
             // Those that are committed may wait for what is lost.
             let _ = tokio::time::timeout(self.visible_within, self.settled(&tables, false)).await;
@@ -121,7 +120,7 @@ impl Mover {
 
     /// Wait until no load into these is open, nor, unless they do not count, waits to become visible.
     async fn settled(&self, tables: &BTreeSet<TableId>, only_open: bool) -> Result<()> {
-        let meta = &self.loads.shared.meta;
+        let meta = &self.replicas.meta;
         let mut applied = meta.applied();
         loop {
             applied.borrow_and_update();
@@ -147,10 +146,10 @@ impl Mover {
         if !swaps.is_empty() && (failed.is_empty() || !self.together) {
             let lost = swaps.iter().any(|swap| swap.lost);
             let change = DrainChange::Swap { swaps, together: self.together };
-            let done = self.loads.shared.meta.propose(Command::Drain(change)).await;
+            let done = self.replicas.meta.propose(Command::Drain(change)).await;
             if lost {
                 // Also when it failed: it may be in the log.
-                self.loads.shared.moved.fetch_add(1, Ordering::Relaxed);
+                self.replicas.record_move();
             }
             done?;
         }
@@ -173,7 +172,7 @@ impl Mover {
         let swap = &found.swap;
         // An empty tablet is nowhere.
         let Some(source) = found.sources.first() else { return Ok(()) };
-        let shared = &self.loads.shared;
+        let shared = &self.replicas;
         let kept = shared.backends.keep(swap.tablet, swap.to).ok_or_else(|| {
             Error::conflict(format!(
                 "an old replica of tablet {} is being removed from backend {}",
@@ -203,7 +202,7 @@ impl Mover {
     /// Of these, what is still to be moved, as it is now; without what `failed`. What vanished, moved, or has to stay
     /// because of CANCEL, is not.
     fn outdated(&self, wanted: &[ReplicaSwap], failed: &BTreeMap<TabletId, Error>) -> Vec<Move> {
-        let shared = &self.loads.shared;
+        let shared = &self.replicas;
         shared.meta.view(|state| {
             let wanted: HashMap<TabletId, &ReplicaSwap> = wanted
                 .iter()
@@ -246,8 +245,10 @@ fn still_to_move(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::tests::{begin, finish, loads};
+    use crate::meta::command::Outcome;
     use crate::raft::Meta;
+    use crate::replica::context::disconnected;
+    use coffer_proto::ids::TransactionId;
 
     async fn decommission(meta: &Meta, on: bool) -> BackendId {
         let backend = meta.view(|state| *state.backends.keys().next().unwrap());
@@ -268,57 +269,69 @@ mod tests {
         })
     }
 
-    fn mover(loads: &Loads) -> Mover {
-        Mover::new(loads.clone(), Arc::default(), false)
+    async fn begin(meta: &Meta) -> TransactionId {
+        let (db, table) = meta.view(|state| state.lots().map(|lot| (lot.db.unwrap(), lot.table)).next().unwrap());
+        let begin = Command::BeginTransaction { label: "open".to_owned(), db, table, now_ms: 0, deadline_ms: u64::MAX };
+        let Outcome::Created(id) = meta.propose(begin).await.unwrap() else { panic!("no transaction") };
+        TransactionId(id)
+    }
+
+    /// Commit rows in the first tablet.
+    async fn commit(meta: &Meta, transaction: TransactionId) {
+        let partition = meta.view(|state| state.lots().next().unwrap().partition.clone());
+        let (partitions, tablets) = ([partition.id].into(), [partition.tablets[0].id].into());
+        let commit =
+            Command::CommitTransaction { transaction, partitions, rows: 3, tablets, missed: Vec::new(), now_ms: 1 };
+        meta.propose(commit).await.unwrap();
+    }
+
+    fn mover(replicas: &Replicas) -> Mover {
+        Mover::new(replicas.clone(), Arc::default(), false)
     }
 
     #[tokio::test]
     async fn a_round_waits_for_open_loads_and_new_ones_wait_for_it() {
-        let (loads, meta) = loads(1).await;
+        let (replicas, meta) = disconnected().await.unwrap();
         let backend = decommission(&meta, true).await;
         let moves = moves(&meta, backend).await;
-        let plan = loads.begin(&begin("open")).await.unwrap();
+        let open = begin(&meta).await;
         let round = tokio::spawn({
-            let (mut mover, moves) = (mover(&loads), moves.clone());
+            let (mut mover, moves) = (mover(&replicas), moves.clone());
             async move { mover.run(moves).await }
         });
-        while !loads.shared.holds.holds_any() {
+        while !replicas.holds().holds_any() {
             tokio::task::yield_now().await;
         }
         assert_eq!(meta.view(|state| state.leftovers(backend).replicas), 2, "a load is open");
-        let later = tokio::spawn({
-            let loads = loads.clone();
-            async move { loads.begin(&begin("later")).await }
-        });
-        loads.abort(coffer_proto::ids::TransactionId(plan.transaction_id), "enough").await.unwrap();
+        let table = meta.view(|state| state.transactions[&open].table);
+        let mut later = Box::pin(replicas.holds().wait(table));
+        assert!(futures::FutureExt::now_or_never(&mut later).is_none());
+        meta.propose(Command::AbortTransaction { transaction: open, reason: "enough".to_owned(), now_ms: 1 })
+            .await
+            .unwrap();
+        later.await;
+        assert_eq!(meta.view(|state| state.leftovers(backend).replicas), 0, "a later load sees the new replicas");
         round.await.unwrap().unwrap();
-        assert_eq!(meta.view(|state| state.leftovers(backend).replicas), 0);
-        let later = later.await.unwrap().unwrap();
-        assert!(
-            later.tablets.iter().all(|tablet| !tablet.backend_ids.contains(&backend.0)),
-            "it goes to the new places"
-        );
     }
 
     #[tokio::test]
     async fn a_load_that_stays_open_is_not_waited_for_for_ever_and_cancel_ends_a_round() {
-        let (loads, meta) = loads(1).await;
+        let (replicas, meta) = disconnected().await.unwrap();
         let backend = decommission(&meta, true).await;
         let moves = moves(&meta, backend).await;
-        let open = loads.begin(&begin("open")).await.unwrap();
-        let mut hasty = Mover { hold_within: Duration::from_millis(1), ..mover(&loads) };
+        let open = begin(&meta).await;
+        let mut hasty = Mover { hold_within: Duration::from_millis(1), ..mover(&replicas) };
         let error = hasty.run(moves.clone()).await.unwrap_err();
         assert_eq!(error.kind(), coffer_stdx::ErrorKind::Timeout, "{error}");
-        assert!(!loads.shared.holds.holds_any());
+        assert!(!replicas.holds().holds_any());
         decommission(&meta, false).await;
-        mover(&loads).run(moves.clone()).await.unwrap();
+        mover(&replicas).run(moves.clone()).await.unwrap();
         assert_eq!(meta.view(|state| state.leftovers(backend).replicas), 2, "it stays");
         decommission(&meta, true).await;
-        assert_eq!(loads.finish(&finish(&open, 3)).await, Ok(false));
-        let id = coffer_proto::ids::TransactionId(open.transaction_id);
-        meta.propose(Command::MakeVisible { transaction: id, now_ms: 1 }).await.unwrap();
+        commit(&meta, open).await;
+        meta.propose(Command::MakeVisible { transaction: open, now_ms: 1 }).await.unwrap();
         // The tablets have rows now, and no backend is there to copy them.
-        let mut mover = mover(&loads);
+        let mut mover = mover(&replicas);
         let error = mover.run(moves).await.unwrap_err();
         assert_eq!(error.kind(), coffer_stdx::ErrorKind::Unavailable, "{error}");
         assert_eq!(meta.view(|state| state.leftovers(backend).replicas), 2);
@@ -327,19 +340,19 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_committed_does_not_hold_up_the_replacement_of_what_is_lost() {
-        let (loads, meta) = loads(1).await;
+        let (replicas, meta) = disconnected().await.unwrap();
         let backend = meta.view(|state| *state.backends.keys().next().unwrap());
         meta.propose(Command::DropBackends { backends: vec![backend] }).await.unwrap();
         let moves = moves(&meta, backend).await;
         assert!(moves.len() == 2 && moves.iter().all(|found| found.swap.lost));
-        let open = loads.begin(&begin("open")).await.unwrap();
-        let mut hasty = Mover { hold_within: Duration::from_millis(1), ..mover(&loads) };
+        let open = begin(&meta).await;
+        let mut hasty = Mover { hold_within: Duration::from_millis(1), ..mover(&replicas) };
         assert!(hasty.run(moves.clone()).await.is_err(), "rows are on their way");
-        assert_eq!(loads.finish(&finish(&open, 2)).await, Ok(false));
-        let mut mover = Mover { visible_within: Duration::from_millis(1), ..mover(&loads) };
+        commit(&meta, open).await;
+        let mut mover = Mover { visible_within: Duration::from_millis(1), ..mover(&replicas) };
         // Committed and not visible: the copy of the committed version fails, since there is no backend to make it.
         let error = mover.run(moves).await.unwrap_err();
         assert_eq!(error.kind(), coffer_stdx::ErrorKind::Unavailable, "{error}");
-        assert_eq!(loads.shared.moved.load(Ordering::Relaxed), 2, "the publisher looks again");
+        assert_eq!(replicas.moved(), 2, "the publisher looks again");
     }
 }

@@ -1,0 +1,74 @@
+//! The file handle through which openraft sends and receives a snapshot.
+
+use crate::error::{Context, Error, Result};
+use coffer_stdx::fsx;
+use std::io::{self, SeekFrom};
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::task::{Context as Task, Poll};
+use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
+
+/// A snapshot on its way to or from another frontend.
+#[derive(Debug)]
+#[allow(unreachable_pub, reason = "part of TypeConfig, which openraft's macro makes public")]
+pub struct SnapshotFile {
+    pub(super) file: tokio::fs::File,
+    /// Of one that is received; removed when it is given up.
+    pub(super) path: Option<PathBuf>,
+}
+
+impl SnapshotFile {
+    /// All pieces are there: the path of a file of its own, durable or not.
+    pub(super) async fn received(mut self, store: &Store) -> Result<PathBuf> {
+        let failed = || "take in a metadata snapshot";
+        tokio::io::AsyncWriteExt::flush(&mut self.file).await.context(failed)?;
+        if let Some(path) = self.path.take() {
+            return Ok(path);
+        }
+        // The one in force, asked for to be sent: it is not moved away.
+        let mut copy = store.receive()?;
+        tokio::io::AsyncSeekExt::rewind(&mut self.file).await.context(failed)?;
+        tokio::io::copy(&mut self.file, &mut copy.file).await.context(failed)?;
+        tokio::io::AsyncWriteExt::flush(&mut copy.file).await.context(failed)?;
+        copy.path.take().ok_or_else(|| Error::bug("a file to receive a snapshot in has no path"))
+    }
+}
+
+impl Drop for SnapshotFile {
+    fn drop(&mut self) {
+        if let Some(path) = &self.path {
+            // Left behind, the next start removes it.
+            let _ = std::fs::remove_file(path);
+        }
+    }
+}
+
+impl AsyncRead for SnapshotFile {
+    fn poll_read(mut self: Pin<&mut Self>, task: &mut Task<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.file).poll_read(task, buffer)
+    }
+}
+
+impl AsyncWrite for SnapshotFile {
+    fn poll_write(mut self: Pin<&mut Self>, task: &mut Task<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.file).poll_write(task, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, task: &mut Task<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.file).poll_flush(task)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, task: &mut Task<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.file).poll_shutdown(task)
+    }
+}
+
+impl AsyncSeek for SnapshotFile {
+    fn start_seek(mut self: Pin<&mut Self>, position: SeekFrom) -> io::Result<()> {
+        Pin::new(&mut self.file).start_seek(position)
+    }
+
+    fn poll_complete(mut self: Pin<&mut Self>, task: &mut Task<'_>) -> Poll<io::Result<u64>> {
+        Pin::new(&mut self.file).poll_complete(task)
+    }
+}
