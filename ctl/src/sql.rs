@@ -3,6 +3,7 @@
 //! One connection, tried before each statement and opened again when it broke, so that a restart of the frontend
 //! between two statements goes unnoticed.
 
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind, Result};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, SslOpts, Value};
@@ -172,9 +173,7 @@ impl Session {
         let connecting = tokio::time::timeout(CONNECT_LIMIT, Conn::new(self.login.opts()?));
         match connecting.await {
             Ok(Ok(conn)) => Ok(conn),
-            Ok(Err(error)) => {
-                Err(Error::new(kind_of(&error), format!("connect to the frontend at {address}: {error}")))
-            }
+            Ok(Err(error)) => Err(classify(&error, format!("connect to the frontend at {address}: {error}"))),
             Err(_) => Err(Error::timeout(format!("the frontend at {address} does not answer"))),
         }
     }
@@ -191,10 +190,23 @@ fn failed(statement: &str, error: &mysql_async::Error) -> Error {
     match error {
         mysql_async::Error::Server(server) => {
             let text = format!("{shown}: ERROR {} ({}): {}", server.code, server.state, server.message);
-            Error::new(kind_of(error), text)
+            classify(error, text)
         }
-        other => Error::new(kind_of(other), format!("{shown}: {other}")),
+        other => classify(other, format!("{shown}: {other}")),
     }
+}
+
+/// The MySQL error number for a database that already exists.
+pub(crate) const DATABASE_EXISTS: u16 = 1007;
+/// The MySQL error number for a server that requires TLS.
+pub(crate) const TLS_REQUIRED: u16 = 3159;
+
+/// A driver error with its kind, number and reason. The MySQL protocol carries no reason code, and a missing leader has no
+/// error number of its own, so that one case is recognized by the server's message.
+fn classify(error: &mysql_async::Error, message: String) -> Error {
+    let classified = Error::new(kind_of(error), message);
+    let mysql_async::Error::Server(server) = error else { return classified };
+    classified.numbered(server.code).with_reason(server.message.contains("lead").then_some(Reason::NoLeader))
 }
 
 fn kind_of(error: &mysql_async::Error) -> ErrorKind {
@@ -228,5 +240,18 @@ mod tests {
     #[test]
     fn an_address_without_a_port_is_refused() {
         assert_eq!(Login::root("localhost").opts().unwrap_err().kind(), ErrorKind::Invalid);
+    }
+
+    #[test]
+    fn errors_of_a_b35f628_cluster_are_classified() {
+        let answer = |code: u16, message: &str| {
+            let server = mysql_async::ServerError { code, message: message.to_owned(), state: "HY000".to_owned() };
+            let error = failed("CREATE DATABASE leads", &mysql_async::Error::Server(server));
+            (error.number(), error.reason())
+        };
+        assert_eq!(answer(1007, "Can't create database 'd'; database exists"), (DATABASE_EXISTS, None));
+        assert_eq!(answer(3159, "Connections using insecure transport are prohibited"), (TLS_REQUIRED, None));
+        let no_leader = "Node catalog is not ready, please wait for a while. No leader answered within 10 s";
+        assert_eq!(answer(1105, no_leader), (1105, Some(Reason::NoLeader)));
     }
 }

@@ -4,7 +4,7 @@
 //! drivers act upon (`Error::number`). The table that turns numbers and kinds into packets is `mysql::errors`.
 
 use crate::limits;
-pub use coffer_stdx::error::{Context, Error, ErrorKind, Result};
+pub use coffer_stdx::error::{Context, Error, ErrorKind, Reason, Result};
 
 /// Known numbers, as MySQL has them.
 pub mod number {

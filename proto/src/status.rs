@@ -2,8 +2,13 @@
 //! the gRPC code is a courtesy to other tools and the fallback for errors that tonic itself makes.
 
 use crate::v1::WireError;
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
+
+/// The metadata key of a [`Reason`]. It cannot go in the details, which release b35f628 compares whole with the kind names.
+const REASON_KEY: &str = "coffer-reason";
 
 /// The gRPC code of a kind.
 pub fn code(kind: ErrorKind) -> Code {
@@ -53,7 +58,11 @@ pub fn to_status(error: &Error) -> Status {
             [MAX_STATUS_BYTES / 2, message.len() - MAX_STATUS_BYTES / 2].map(|at| message.floor_char_boundary(at));
         message.replace_range(from..to, " ... ");
     }
-    Status::with_details(code(error.kind()), message, error.kind().name().as_bytes().to_vec().into())
+    let mut status = Status::with_details(code(error.kind()), message, error.kind().name().as_bytes().to_vec().into());
+    if let Some(reason) = error.reason() {
+        status.metadata_mut().insert(REASON_KEY, MetadataValue::from_static(reason.name()));
+    }
+    status
 }
 
 /// Whether a status tells that the transport failed, rather than that the peer answered: our errors carry their kind in
@@ -69,10 +78,46 @@ pub fn is_transport(status: &Status) -> bool {
 pub fn from_status(status: &Status, peer: &str) -> Error {
     let exact = std::str::from_utf8(status.details()).ok().and_then(ErrorKind::from_name);
     match exact {
-        Some(kind) => Error::new(kind, status.message()),
+        Some(kind) => {
+            let reason = match status.metadata().get(REASON_KEY) {
+                Some(code) => code.to_str().ok().and_then(Reason::from_name),
+                None => legacy_reason(kind, status.message()),
+            };
+            Error::new(kind, status.message()).with_reason(reason)
+        }
         None if is_transport(status) => Error::unavailable(format!("{peer}: {}", describe(status))),
         None => Error::new(kind_of(status.code()), format!("{peer}: {}", describe(status))),
     }
+}
+
+/// The reason of an error that carries no code: a status from release b35f628, or a [`WireError`]. That release matches the
+/// same phrases in our messages, so they must not be reworded while it can be a peer.
+fn legacy_reason(kind: ErrorKind, message: &str) -> Option<Reason> {
+    match kind {
+        ErrorKind::Denied => message.contains("was dropped from cluster").then_some(Reason::FrontendDropped),
+        ErrorKind::Unavailable | ErrorKind::NotLeader => {
+            message.starts_with("Node catalog is not ready").then_some(Reason::NoLeader)
+        }
+        ErrorKind::AlreadyExists => Some(match message.rsplit_once("status [")?.1.trim_end_matches("].") {
+            "PREPARE" => Reason::LabelRunning,
+            "PRECOMMITTED" => Reason::LabelPrecommitted,
+            _ => Reason::LabelFinished,
+        }),
+        _ => None,
+    }
+}
+
+/// Whether the connection was refused, so the request was never sent.
+pub fn is_refused(status: &Status) -> bool {
+    let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(status);
+    while let Some(error) = cause {
+        let io = error.downcast_ref::<std::io::Error>();
+        if io.is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused) {
+            return true;
+        }
+        cause = error.source();
+    }
+    false
 }
 
 /// The details of a status that sends its reader elsewhere. Not the name of a kind, so that it reads as a
@@ -113,7 +158,8 @@ pub fn to_wire(error: &Error) -> WireError {
 
 /// An error from inside a message; an unknown kind (a newer peer) is a [`ErrorKind::Bug`].
 pub fn from_wire(error: &WireError) -> Error {
-    Error::new(ErrorKind::from_name(&error.kind).unwrap_or(ErrorKind::Bug), error.message.clone())
+    let kind = ErrorKind::from_name(&error.kind).unwrap_or(ErrorKind::Bug);
+    Error::new(kind, error.message.clone()).with_reason(legacy_reason(kind, &error.message))
 }
 
 #[cfg(test)]
@@ -160,5 +206,41 @@ mod tests {
         let status = to_status(&Error::not_found(format!("table '{}' is unknown", "é".repeat(60_000))));
         assert!(status.message().starts_with("table 'é") && status.message().ends_with("é' is unknown"));
         assert!(status.into_http::<()>().headers()["grpc-message"].len() < 14 << 10);
+    }
+
+    #[test]
+    fn every_reason_survives_the_headers_and_leaves_details_and_message_unchanged() {
+        for reason in Reason::ALL {
+            let error = Error::denied("any wording").with_reason(*reason);
+            let received = Status::from_header_map(to_status(&error).into_http::<()>().headers()).unwrap();
+            assert_eq!(from_status(&received, "peer"), error);
+            assert_eq!((received.details(), received.message()), (b"DENIED".as_slice(), "any wording"));
+        }
+    }
+
+    #[test]
+    fn errors_without_a_code_are_classified_by_the_wording_of_b35f628() {
+        let label = |state: &str| {
+            Error::already_exists(format!("Label [l] has already been used, relate to txn [7], status [{state}]."))
+        };
+        for (error, reason) in [
+            (Error::denied("frontend 7 was dropped from cluster c"), Some(Reason::FrontendDropped)),
+            (Error::conflict("frontend 7 was dropped from cluster c"), None),
+            (Error::not_leader("Node catalog is not ready, please wait for a while."), Some(Reason::NoLeader)),
+            (label("PREPARE"), Some(Reason::LabelRunning)),
+            (label("PRECOMMITTED"), Some(Reason::LabelPrecommitted)),
+            (label("COMMITTED"), Some(Reason::LabelFinished)),
+            (label("VISIBLE"), Some(Reason::LabelFinished)),
+        ] {
+            assert_eq!(from_status(&to_status(&error), "peer").reason(), reason, "{error}");
+            assert_eq!(from_wire(&to_wire(&error)).reason(), reason, "{error}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_code_is_not_guessed_from_the_message() {
+        let mut status = to_status(&Error::denied("backend 7 was dropped from cluster c"));
+        status.metadata_mut().insert(REASON_KEY, MetadataValue::from_static("FROM_A_NEWER_RELEASE"));
+        assert_eq!(from_status(&status, "peer").reason(), None);
     }
 }

@@ -110,6 +110,49 @@ impl fmt::Display for ErrorKind {
     }
 }
 
+/// A specific cause that a caller acts on, where the [`ErrorKind`] is too broad. Match on this, not on the message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reason {
+    /// The calling frontend was dropped from the cluster and must shut down.
+    FrontendDropped,
+    /// No leader could be reached.
+    NoLeader,
+    /// The label belongs to a load that is still running.
+    LabelRunning,
+    /// The label belongs to a precommitted two-phase load.
+    LabelPrecommitted,
+    /// The label belongs to a committed load.
+    LabelFinished,
+}
+
+impl Reason {
+    /// Every reason.
+    pub const ALL: &[Reason] = &[
+        Reason::FrontendDropped,
+        Reason::NoLeader,
+        Reason::LabelRunning,
+        Reason::LabelPrecommitted,
+        Reason::LabelFinished,
+    ];
+
+    /// The stable code used on the wire.
+    pub fn name(self) -> &'static str {
+        match self {
+            Reason::FrontendDropped => "FRONTEND_DROPPED",
+            Reason::NoLeader => "NO_LEADER",
+            Reason::LabelRunning => "LABEL_RUNNING",
+            Reason::LabelPrecommitted => "LABEL_PRECOMMITTED",
+            Reason::LabelFinished => "LABEL_FINISHED",
+        }
+    }
+
+    /// The reason with this [`Reason::name`].
+    pub fn from_name(name: &str) -> Option<Reason> {
+        Reason::ALL.iter().copied().find(|reason| reason.name() == name)
+    }
+}
+
 /// An error: its kind and one sentence for people.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -117,12 +160,13 @@ pub struct Error {
     kind: ErrorKind,
     message: String,
     number: u16,
+    reason: Option<Reason>,
 }
 
 impl Error {
     /// An error of `kind`. `message` starts lower case or with a name and has no full stop.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Error {
-        Error { kind, message: message.into(), number: 0 }
+        Error { kind, message: message.into(), number: 0, reason: None }
     }
 
     /// The same error with a number that the protocol at the edge knows it by (a MySQL error number). The number stays
@@ -135,6 +179,17 @@ impl Error {
     /// The number given by [`Error::numbered`], or 0.
     pub fn number(&self) -> u16 {
         self.number
+    }
+
+    /// The same error with a reason code, which survives [`Context::context`] and gRPC statuses.
+    pub fn with_reason(mut self, reason: impl Into<Option<Reason>>) -> Error {
+        self.reason = reason.into();
+        self
+    }
+
+    /// The code given by [`Error::with_reason`].
+    pub fn reason(&self) -> Option<Reason> {
+        self.reason
     }
 
     /// The kind.

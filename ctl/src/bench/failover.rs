@@ -7,7 +7,7 @@ use crate::cluster::state::{Home, Role, State};
 use crate::cluster::{self, join};
 use crate::interrupt;
 use crate::screen;
-use crate::sql::{Login, Session};
+use crate::sql::{DATABASE_EXISTS, Login, Session};
 use coffer_stdx::{Error, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
@@ -86,7 +86,7 @@ async fn accepted(sessions: &mut [Session], statement: &str, since: Instant) -> 
             match tokio::time::timeout(TRY_LIMIT, session.query(statement)).await {
                 Ok(Ok(_)) => return Ok(()),
                 // An earlier try whose answer was lost.
-                Ok(Err(error)) if error.message().contains("database exists") => return Ok(()),
+                Ok(Err(error)) if error.number() == DATABASE_EXISTS => return Ok(()),
                 Ok(Err(error)) => last = error,
                 Err(_) => last = Error::timeout(format!("no answer to: {statement}")),
             }

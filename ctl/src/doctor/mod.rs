@@ -13,9 +13,10 @@ mod writer;
 use crate::cli::{DoctorArgs, Output};
 use crate::cluster::state::Home;
 use crate::screen;
-use crate::sql::{Login, Row, Session};
+use crate::sql::{Login, Row, Session, TLS_REQUIRED};
 use cluster::{Shown, TableShown};
 use coffer_proto::authority::Authority;
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, Result};
 use finding::{Finding, Level};
 use reach::{Certificates, Port};
@@ -66,12 +67,12 @@ async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>) -> Result<Vec
         Ok(shown) => shown,
         Err(error) if error.kind() == coffer_stdx::ErrorKind::Invalid => return Err(error),
         Err(error) => {
-            let insecure = certificates.is_none() && error.message().contains("insecure transport");
+            let insecure = certificates.is_none() && error.number() == TLS_REQUIRED;
             let advice = if insecure {
                 "name the certificate of the cluster's authority: --ca ca.pem"
             } else if error.kind() == coffer_stdx::ErrorKind::Denied {
                 "give --user, and the password in the variable COFFER_PASSWORD"
-            } else if error.message().contains("lead") {
+            } else if error.reason() == Some(Reason::NoLeader) {
                 "a majority of the frontends has to run: look at each of them, and at section 9 of the guide"
             } else {
                 "check the address and --ca; systemctl status coffer-fe there; another frontend may answer"

@@ -44,6 +44,7 @@ use crate::replica::{Replicas, drain};
 use crate::sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, DbId, TableId, TransactionId};
 use coffer_proto::v1;
+use coffer_stdx::error::Reason;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -166,7 +167,12 @@ impl Loads {
         let now_ms = now_ms();
         let deadline_ms = now_ms + timeout_s * 1_000;
         let command = Command::BeginTransaction { label: begin.label.clone(), db, table, now_ms, deadline_ms };
-        let id = match meta.propose(command).await? {
+        // The stored form of a refusal has no reason code.
+        let begun = meta.propose(command).await.map_err(|error| match error.kind() {
+            ErrorKind::AlreadyExists => error.with_reason(meta.view(|state| label_reason(state, db, &begin.label))),
+            _ => error,
+        });
+        let id = match begun? {
             Outcome::Created(id) => TransactionId(id),
             other => return Err(Error::bug(format!("begin of a load answered {other:?}"))),
         };
@@ -369,6 +375,16 @@ fn spare_dead(plan: &mut v1::LoadPlan, alive: impl Fn(u64) -> bool) {
     let lives = |tablet: &v1::TabletReplicas| tablet.backend_ids.iter().filter(|backend| alive(**backend)).count();
     if plan.tablets.iter().all(|tablet| lives(tablet) >= majority::majority(tablet.backend_ids.len())) {
         plan.backends.retain(|backend| alive(backend.backend_id));
+    }
+}
+
+/// Why a label cannot be used again.
+fn label_reason(state: &State, db: DbId, label: &str) -> Option<Reason> {
+    match state.transaction_by_label(db, label)?.state {
+        TransactionState::Prepared => Some(Reason::LabelRunning),
+        TransactionState::Precommitted { .. } => Some(Reason::LabelPrecommitted),
+        TransactionState::Committed { .. } | TransactionState::Visible { .. } => Some(Reason::LabelFinished),
+        TransactionState::Aborted { .. } => None,
     }
 }
 

@@ -60,6 +60,7 @@ async fn a_plan_says_where_rows_go_and_a_label_loads_once() {
     assert!(serde_json::from_str::<coffer_table::Layout>(&plan.layout).is_ok());
     let again = loads.begin(&begin("l")).await.unwrap_err();
     assert_eq!(again.kind(), ErrorKind::AlreadyExists);
+    assert_eq!(again.reason(), Some(Reason::LabelRunning));
     assert!(again.message().contains("status [PREPARE]"), "{again}");
     loads.abort(TransactionId(plan.transaction_id), "changed my mind").await.unwrap();
     assert!(loads.begin(&begin("l")).await.is_ok(), "an aborted load gives its label back");

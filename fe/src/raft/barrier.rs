@@ -5,7 +5,7 @@
 //! time; each has its own bound, also while others before it are being answered.
 
 use super::core::Core;
-use crate::error::{Error, Result};
+use crate::error::{Error, Reason, Result};
 use crate::limits;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -85,4 +85,5 @@ fn no_leader(cause: &Error) -> Error {
         "Node catalog is not ready, please wait for a while. No leader answered within {} s: {cause}",
         limits::LEADER_WAIT.as_secs()
     ))
+    .with_reason(Reason::NoLeader)
 }

@@ -9,7 +9,7 @@ use super::peers::Peers;
 use super::proposer::Proposer;
 use super::request;
 use super::types::NodeId;
-use crate::error::{Error, Result};
+use crate::error::{Error, Reason, Result};
 use crate::limits;
 use crate::meta::apply::apply;
 use crate::meta::command::{Command, Outcome};
@@ -299,7 +299,9 @@ fn refused(error: &RaftError<NodeId, ClientWriteError<NodeId, BasicNode>>) -> Er
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => match &forward.leader_node {
             Some(node) => Error::not_leader(format!("the leader is {}", node.addr)),
-            None => Error::not_leader("Node catalog is not ready, please wait for a while."),
+            None => {
+                Error::not_leader("Node catalog is not ready, please wait for a while.").with_reason(Reason::NoLeader)
+            }
         },
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => Error::bug(error.to_string()),
         RaftError::Fatal(fatal) => Error::unavailable(format!("the metadata log has stopped: {fatal}")),

@@ -4,7 +4,7 @@
 //! its process then stops with that reason ([`Peers::expelled`]). Nothing here is durable.
 
 use super::types::NodeId;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, ErrorKind, Reason, Result};
 use bytes::Bytes;
 use coffer_proto::channel::{Channels, MAX_MESSAGE_BYTES, MESSAGE_BYTES, connect};
 use coffer_proto::status::from_status;
@@ -30,9 +30,6 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(3);
 
 /// For how long a frontend counts as reached.
 const REACHED_FOR: Duration = Duration::from_secs(1);
-
-/// What a frontend is told that was dropped. No other refusal ends its process.
-pub(super) const DROPPED: &str = "was dropped from cluster";
 
 /// Between complaints about refusals.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
@@ -233,7 +230,7 @@ impl Peers {
         };
         drop(waiting);
         match answered.as_ref().err().map(|error| (error.kind(), error)) {
-            Some((ErrorKind::Denied, error)) if error.message().contains(DROPPED) => {
+            Some((ErrorKind::Denied, error)) if error.reason() == Some(Reason::FrontendDropped) => {
                 self.inner.expelled.send_replace(Some(error.clone()));
             }
             Some((ErrorKind::Conflict | ErrorKind::Invalid, error)) => self.complain(address, error),
@@ -263,6 +260,15 @@ impl Peers {
             }
         }
     }
+}
+
+/// The only refusal that shuts its receiver down. Release b35f628 recognizes it by "was dropped from cluster".
+pub(super) fn dropped(frontend: NodeId, cluster: &str) -> Error {
+    let message = format!(
+        "frontend {frontend} was dropped from cluster {cluster}; to bring it back, ALTER SYSTEM ADD FOLLOWER or ADD OBSERVER \
+         again and start it with --helper and an empty metadata directory"
+    );
+    Error::denied(message).with_reason(Reason::FrontendDropped)
 }
 
 /// A message cut into pieces of bounded size.
@@ -328,10 +334,26 @@ mod tests {
         assert!(peers.inner.expelled.borrow().is_none());
         peers.answer(("h:1", limit), answer(Error::denied("no certificate"))).await.unwrap_err();
         assert!(peers.inner.expelled.borrow().is_none());
-        let dropped = format!("frontend 7 {DROPPED} c");
-        peers.answer(("h:1", limit), answer(Error::denied(dropped.as_str()))).await.unwrap_err();
-        assert_eq!(peers.expelled().await.message(), dropped);
+        let dropped = Error::denied("any wording").with_reason(Reason::FrontendDropped);
+        peers.answer(("h:1", limit), answer(dropped.clone())).await.unwrap_err();
+        assert_eq!(peers.expelled().await, dropped);
         let late = peers.answer(("h:1", Duration::ZERO), std::future::pending::<Result<Response<()>, Status>>()).await;
         assert_eq!(late.unwrap_err().message(), "frontend h:1: no answer within 0 ms");
+    }
+
+    #[tokio::test]
+    async fn a_b35f628_peer_can_shut_down_this_frontend() {
+        let peers = Peers::new("c".to_owned(), 7);
+        let message = "frontend 7 was dropped from cluster c; to bring it back, ALTER SYSTEM ADD FOLLOWER";
+        let status = Status::with_details(tonic::Code::PermissionDenied, message, Bytes::from_static(b"DENIED"));
+        peers.answer(("h:1", REACHED_FOR), async { Err::<Response<()>, _>(status) }).await.unwrap_err();
+        assert!(peers.inner.expelled.borrow().is_some());
+    }
+
+    #[test]
+    fn a_b35f628_peer_recognizes_that_it_was_dropped() {
+        let status = coffer_proto::status::to_status(&dropped(7, "c"));
+        assert_eq!(status.details(), b"DENIED");
+        assert!(status.message().contains("was dropped from cluster"), "{status}");
     }
 }

@@ -7,7 +7,7 @@ use super::core::Core;
 use super::election;
 use super::handle::{Leader, Meta, Opening};
 use super::network::{AppendMeta, PieceMeta, entries};
-use super::peers::DROPPED;
+use super::peers::dropped;
 use super::types::{LogId, NodeId};
 use crate::error::{Error, Result};
 use crate::limits;
@@ -59,11 +59,7 @@ pub fn check(meta: &Meta, peer: Option<&v1::PeerHead>) -> Result<()> {
     // As long as it has a vote it must not go: a majority may need it to take that vote away.
     let is_member = || core.raft.metrics().borrow().membership_config.membership().get_node(&peer.from).is_some();
     if meta.view(|state| state.was_dropped(peer.from)) && !is_member() {
-        return Err(Error::denied(format!(
-            "frontend {} {DROPPED} {own}; to bring it back, ALTER SYSTEM ADD FOLLOWER or ADD OBSERVER again \
-             and start it with --helper and an empty metadata directory",
-            peer.from
-        )));
+        return Err(dropped(peer.from, own));
     }
     Ok(())
 }

@@ -12,7 +12,7 @@
 
 use super::setbacks;
 use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect, connect_patient};
-use coffer_proto::status::{from_status, is_busy, is_transport};
+use coffer_proto::status::{from_status, is_busy, is_refused, is_transport};
 use coffer_proto::v1::PingRequest;
 use coffer_proto::v1::broker_client::BrokerClient;
 use coffer_stdx::{Error, Result};
@@ -219,19 +219,6 @@ impl Watch {
         self.missed = if answered || moves { 0 } else { self.missed + 1 };
         !answered && (sent == 0 || self.missed >= MISSES)
     }
-}
-
-/// Whether somebody is there who takes no connections.
-fn is_refused(status: &Status) -> bool {
-    let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(status);
-    while let Some(error) = cause {
-        let io = error.downcast_ref::<std::io::Error>();
-        if io.is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused) {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
 }
 
 /// As [`Broker::error`], where only the name is at hand.

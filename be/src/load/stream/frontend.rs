@@ -5,8 +5,9 @@ use crate::limits::FRONTEND_CALL;
 use coffer_proto::status;
 use coffer_proto::v1;
 use coffer_proto::v1::frontend_client::FrontendClient;
+use coffer_stdx::error::Reason;
 use coffer_stdx::retry::Policy;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tonic::transport::Channel;
@@ -73,17 +74,14 @@ pub async fn login(cluster: &Cluster, request: &v1::CheckLoginRequest) -> Result
         .await
 }
 
-/// What became of the load that took a label, from the frontend's refusal: "..., status [VISIBLE]."
+/// What became of the load that took a label, from the frontend's refusal.
 pub fn existing_status(refusal: &Error) -> Option<&'static str> {
-    if refusal.kind() != ErrorKind::AlreadyExists {
-        return None;
+    match refusal.reason()? {
+        Reason::LabelRunning => Some("RUNNING"),
+        Reason::LabelPrecommitted => Some("PRECOMMITTED"),
+        Reason::LabelFinished => Some("FINISHED"),
+        _ => None,
     }
-    let (_, state) = refusal.message().rsplit_once("status [")?;
-    Some(match state.trim_end_matches("].") {
-        "PREPARE" => "RUNNING",
-        "PRECOMMITTED" => "PRECOMMITTED",
-        _ => "FINISHED",
-    })
 }
 
 fn client(cluster: &Cluster) -> Result<(FrontendClient<Channel>, String)> {
@@ -108,13 +106,10 @@ mod tests {
 
     #[test]
     fn a_taken_label_says_what_became_of_it() {
-        let taken = |state| {
-            Error::already_exists(format!("Label [l] has already been used, relate to txn [7], status [{state}]."))
-        };
-        assert_eq!(existing_status(&taken("VISIBLE")), Some("FINISHED"));
-        assert_eq!(existing_status(&taken("COMMITTED")), Some("FINISHED"));
-        assert_eq!(existing_status(&taken("PREPARE")), Some("RUNNING"));
-        assert_eq!(existing_status(&taken("PRECOMMITTED")), Some("PRECOMMITTED"));
+        let taken = |reason: Reason| Error::already_exists("any wording").with_reason(reason);
+        assert_eq!(existing_status(&taken(Reason::LabelFinished)), Some("FINISHED"));
+        assert_eq!(existing_status(&taken(Reason::LabelRunning)), Some("RUNNING"));
+        assert_eq!(existing_status(&taken(Reason::LabelPrecommitted)), Some("PRECOMMITTED"));
         assert_eq!(existing_status(&Error::conflict("status [PREPARE]")), None);
     }
 }
