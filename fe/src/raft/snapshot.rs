@@ -111,6 +111,23 @@ impl Store {
     }
 }
 
+impl SnapshotFile {
+    /// All pieces are there: the path of a file of its own, durable or not.
+    pub(super) async fn received(mut self, store: &Store) -> Result<PathBuf> {
+        let failed = || "take in a metadata snapshot";
+        tokio::io::AsyncWriteExt::flush(&mut self.file).await.context(failed)?;
+        if let Some(path) = self.path.take() {
+            return Ok(path);
+        }
+        // The one in force, asked for to be sent: it is not moved away.
+        let mut copy = store.receive()?;
+        tokio::io::AsyncSeekExt::rewind(&mut self.file).await.context(failed)?;
+        tokio::io::copy(&mut self.file, &mut copy.file).await.context(failed)?;
+        tokio::io::AsyncWriteExt::flush(&mut copy.file).await.context(failed)?;
+        copy.path.take().ok_or_else(|| Error::bug("a file to receive a snapshot in has no path"))
+    }
+}
+
 /// Read a snapshot file; `None` when there is none.
 pub(super) fn load(path: &Path) -> Result<Option<(SnapshotMeta, State)>> {
     let Some(file) = open(path)? else { return Ok(None) };

@@ -1,7 +1,5 @@
 //! The file handle through which openraft sends and receives a snapshot.
 
-use crate::error::{Context, Error, Result};
-use coffer_stdx::fsx;
 use std::io::{self, SeekFrom};
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -15,23 +13,6 @@ pub struct SnapshotFile {
     pub(super) file: tokio::fs::File,
     /// Of one that is received; removed when it is given up.
     pub(super) path: Option<PathBuf>,
-}
-
-impl SnapshotFile {
-    /// All pieces are there: the path of a file of its own, durable or not.
-    pub(super) async fn received(mut self, store: &Store) -> Result<PathBuf> {
-        let failed = || "take in a metadata snapshot";
-        tokio::io::AsyncWriteExt::flush(&mut self.file).await.context(failed)?;
-        if let Some(path) = self.path.take() {
-            return Ok(path);
-        }
-        // The one in force, asked for to be sent: it is not moved away.
-        let mut copy = store.receive()?;
-        tokio::io::AsyncSeekExt::rewind(&mut self.file).await.context(failed)?;
-        tokio::io::copy(&mut self.file, &mut copy.file).await.context(failed)?;
-        tokio::io::AsyncWriteExt::flush(&mut copy.file).await.context(failed)?;
-        copy.path.take().ok_or_else(|| Error::bug("a file to receive a snapshot in has no path"))
-    }
 }
 
 impl Drop for SnapshotFile {

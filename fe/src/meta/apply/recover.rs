@@ -270,8 +270,7 @@ mod tests {
             first
         };
         let now = only(&sample);
-        let restored_over =
-            Partition { id: coffer_proto::ids::PartitionId(7), name: "before".to_owned(), ..now.clone() };
+        let restored_over = Partition { id: PartitionId(7), name: "before".to_owned(), ..now.clone() };
         put(&mut sample.state, Dropped::Partition { db, table, partition: restored_over }, 5);
         sample.refuses(&recover(7, Some("old")), ErrorKind::Invalid, "has no partitions");
         let earlier = define(Definition::Recover { entry: 7, name: None, now_ms: 0, views: None });
