@@ -124,6 +124,8 @@ pub enum Reason {
     LabelPrecommitted,
     /// The label belongs to a committed load.
     LabelFinished,
+    /// HDFS found no DataNode with room for a block; another attempt may find one.
+    BlockNotPlaced,
 }
 
 impl Reason {
@@ -134,6 +136,7 @@ impl Reason {
         Reason::LabelRunning,
         Reason::LabelPrecommitted,
         Reason::LabelFinished,
+        Reason::BlockNotPlaced,
     ];
 
     /// The stable code used on the wire.
@@ -144,6 +147,7 @@ impl Reason {
             Reason::LabelRunning => "LABEL_RUNNING",
             Reason::LabelPrecommitted => "LABEL_PRECOMMITTED",
             Reason::LabelFinished => "LABEL_FINISHED",
+            Reason::BlockNotPlaced => "BLOCK_NOT_PLACED",
         }
     }
 

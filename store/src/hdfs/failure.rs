@@ -4,6 +4,7 @@
 //! connection, a NameNode that changes roles, a block that is not there yet.
 
 use super::settings::{ClusterSettings, Kerberos};
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind};
 use hdfs_native::HdfsError;
 use std::io;
@@ -16,7 +17,9 @@ const LOGIN_ADVICE: &str = "set kerberos_principal and kerberos_keytab, and see 
 /// `error`, met while `doing` something at `cluster`.
 pub(super) fn failed(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
     let (kind, cause) = explained(cluster, error);
-    Error::new(kind, format!("{doing}: {cause}"))
+    // The NameNode reports this as a plain IOException.
+    let not_placed = kind == ErrorKind::NoSpace && cause.contains("minReplication");
+    Error::new(kind, format!("{doing}: {cause}")).with_reason(not_placed.then_some(Reason::BlockNotPlaced))
 }
 
 /// Nothing came within the time given.
@@ -45,7 +48,7 @@ pub(super) fn runs_through_a_file(error: &HdfsError) -> bool {
 
 /// Whether trying the same write again, perhaps on other DataNodes, may help.
 pub(super) fn worth_another_try(error: &Error) -> bool {
-    error.kind().is_transient() || error.kind() == ErrorKind::NoSpace && error.message().contains("minReplication")
+    error.kind().is_transient() || error.reason() == Some(Reason::BlockNotPlaced)
 }
 
 fn explained(cluster: &ClusterSettings, error: HdfsError) -> (ErrorKind, String) {
