@@ -3,15 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod process;
-#[path = "../../tests/servers/hdfs.rs"]
-mod server;
 
 use coffer_stdx::{ErrorKind, Result};
 use coffer_store::suite::Suite;
 use coffer_store::suite::wire::Wire;
 use coffer_store::{PutOptions, from_bytes, read_all};
+use coffer_test_servers::Hdfs;
 use process::{Broker, behind};
-use server::Hdfs;
 use std::sync::Arc;
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };

@@ -1,16 +1,13 @@
 //! A real broker process under 200 streams at once stays within its budget and what a process needs besides, whatever the
 //! storage behind it.
 
-#[path = "../../tests/servers/hdfs.rs"]
-mod server;
-
 use bytes::Bytes;
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, Result, testing};
 use coffer_store::{ByteStream, LocalAccess, PutOptions, Store, open};
+use coffer_test_servers::Hdfs;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
-use server::Hdfs;
 use std::collections::HashMap;
 use std::process::Stdio;
 use std::sync::Arc;

@@ -85,5 +85,4 @@ pub async fn need_metrics_token(public: bool, request: Request, next: Next) -> R
 }
 
 #[cfg(test)]
-#[path = "http_tests.rs"]
-mod http_tests;
+mod tests;

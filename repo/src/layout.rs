@@ -374,5 +374,4 @@ impl Layout {
 }
 
 #[cfg(test)]
-#[path = "layout_tests.rs"]
 mod tests;

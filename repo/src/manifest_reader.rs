@@ -155,5 +155,4 @@ impl ManifestReader {
 }
 
 #[cfg(test)]
-#[path = "manifest_tests.rs"]
 mod tests;

@@ -13,6 +13,7 @@ pub mod secret;
 mod shared_sync;
 pub mod shutdown;
 pub mod telemetry;
+#[cfg(feature = "testing")]
 pub mod testing;
 pub mod time;
 

@@ -1,7 +1,7 @@
 //! The object store trait, its backends, wrappers and contract suite.
 //!
 //! A store keeps *objects*: immutable byte strings under relative, `/`-separated paths below one *location*. What holds
-//! for every backend, and is tested by [`suite`] against each of them:
+//! for every backend, and is tested by `suite` against each of them:
 //!
 //! - an object is visible only as a whole: [`Store::put`] either makes all bytes of its body visible at once, or nothing;
 //! - when `put` answers, the object is durable: it survives a crash of this process and of the machine that stores it;
@@ -24,6 +24,7 @@ use std::pin::Pin;
 
 pub mod body;
 pub mod budget;
+#[cfg(feature = "testing")]
 pub mod faulty;
 pub mod hdfs;
 pub mod limited;
@@ -37,6 +38,7 @@ pub mod rate;
 pub mod remote;
 pub mod retrying;
 pub mod s3;
+#[cfg(feature = "testing")]
 pub mod suite;
 mod threads;
 

@@ -1,14 +1,11 @@
 //! A store in an HDFS whose one disk fills up in the middle of a file.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-#[path = "../../tests/servers/hdfs.rs"]
-mod server;
-
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, ErrorKind, Result, testing};
 use coffer_store::{LocalAccess, ObjectInfo, PutOptions, Store, from_bytes, open};
+use coffer_test_servers::Hdfs;
 use futures::TryStreamExt;
-use server::Hdfs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -1,15 +1,12 @@
 //! A store in an HDFS with two NameNodes, when the active one dies, and when it falls silent.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-#[path = "../../tests/servers/hdfs.rs"]
-mod server;
-
 use bytes::Bytes;
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::Result;
 use coffer_store::{LocalAccess, ObjectInfo, PutOptions, Store, from_bytes, open, read_all};
+use coffer_test_servers::Hdfs;
 use futures::{StreamExt, TryStreamExt, stream};
-use server::Hdfs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -436,5 +436,4 @@ fn defect(error: ArrowError) -> Error {
 }
 
 #[cfg(test)]
-#[path = "merge_tests.rs"]
 mod tests;

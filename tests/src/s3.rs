@@ -36,7 +36,7 @@ impl S3 {
         )
     }
 
-    /// `bucket/prefix` for this test process alone.
+    /// `bucket/prefix` for one test. Tests share a process, so each needs its own `suffix`.
     pub fn place(&self, bucket: &str, suffix: &str) -> String {
         format!("{bucket}/{}{suffix}", std::process::id())
     }

@@ -12,8 +12,8 @@ const MAIN_LINES: usize = 80;
 /// Lines of the test harness in all.
 const HARNESS_LINES: usize = 1_300;
 
-/// Which crates of ours each crate may use. ARCHITECTURE.md section 5 tells why.
-const ARROWS: [(&str, &[&str]); 11] = [
+/// Which crates of ours each crate may use. ARCHITECTURE.md tells why.
+const ARROWS: &[(&str, &[&str])] = &[
     ("stdx", &[]),
     ("mysql", &[]),
     ("proto", &["stdx"]),
@@ -22,10 +22,41 @@ const ARROWS: [(&str, &[&str]); 11] = [
     ("repo", &["store", "table", "stdx"]),
     ("broker", &["store", "proto", "stdx"]),
     ("be", &["repo", "store", "table", "proto", "stdx"]),
-    ("fe", &["repo", "store", "table", "mysql", "proto", "stdx"]),
+    ("fe-meta", &["repo", "table", "mysql", "proto", "stdx"]),
+    ("fe-sql", &["fe-meta", "repo", "table", "stdx"]),
+    ("fe-raft", &["fe-meta", "table", "proto", "stdx"]),
+    ("fe-schema", &["fe-sql", "fe-meta", "repo", "table", "proto", "stdx"]),
+    ("fe-cluster", &["fe-raft", "fe-meta", "repo", "store", "table", "mysql", "proto", "stdx"]),
+    (
+        "fe-backup",
+        &["fe-cluster", "fe-schema", "fe-raft", "fe-sql", "fe-meta", "repo", "store", "table", "proto", "stdx"],
+    ),
+    ("fe-query", &["fe-cluster", "fe-schema", "fe-raft", "fe-sql", "fe-meta", "table", "mysql", "proto", "stdx"]),
+    (
+        "fe",
+        &[
+            "fe-query",
+            "fe-backup",
+            "fe-cluster",
+            "fe-schema",
+            "fe-raft",
+            "fe-sql",
+            "fe-meta",
+            "repo",
+            "store",
+            "table",
+            "mysql",
+            "proto",
+            "stdx",
+        ],
+    ),
     ("ctl", &["store", "proto", "stdx"]),
     ("tests", &["stdx"]),
+    ("test-servers", &["stdx"]),
 ];
+
+/// Crates with test support, which the tests of any crate may use.
+const TEST_SUPPORT: [&str; 3] = ["stdx", "store", "test-servers"];
 
 fn root() -> PathBuf {
     coffer_tests::crate_dir().join("..")
@@ -38,10 +69,13 @@ fn read(path: &Path) -> String {
 /// Every Rust file of the workspace, relative to the root.
 fn sources() -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for (name, _) in ARROWS {
-        collect(&root().join(name), &mut found);
+    let manifest: toml::Table = toml::from_str(&read(&root().join("Cargo.toml"))).expect("Cargo.toml is valid");
+    for member in manifest["workspace"]["members"].as_array().expect("a list of members") {
+        collect(&root().join(member.as_str().expect("a path")), &mut found);
     }
     found.sort();
+    // Some members are inside others.
+    found.dedup();
     found.iter().map(|path| path.strip_prefix(root()).expect("below the root").to_owned()).collect()
 }
 
@@ -68,14 +102,25 @@ fn is_test_file(path: &Path) -> bool {
     name == "tests" || name.ends_with("_tests") || path.components().any(|part| part.as_os_str() == "tests")
 }
 
-fn metadata() -> Value {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let mut command = std::process::Command::new(cargo);
-    command.args(["metadata", "--format-version", "1", "--locked", "--offline", "--filter-platform", &host]);
+/// The output of a cargo command, whose arguments are separated by spaces.
+fn cargo(arguments: &str) -> String {
+    let mut command = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(arguments.split(' ')).args(["--locked", "--offline", "--color", "never"]);
     let output = command.current_dir(root()).output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON")
+    String::from_utf8(output.stdout).expect("cargo prints UTF-8")
+}
+
+fn metadata() -> Value {
+    let host = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
+    let json = cargo(&format!("metadata --format-version 1 --filter-platform {host}"));
+    serde_json::from_str(&json).expect("cargo metadata prints JSON")
+}
+
+/// The crates that cargo compiles for a selection of packages, each as `name version:features`.
+fn compiled(selection: &str) -> BTreeSet<String> {
+    let tree = cargo(&format!("tree {selection} --prefix none --format {{p}}:{{f}}"));
+    tree.lines().filter(|line| !line.is_empty()).map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
 }
 
 fn none(faults: &[String]) {
@@ -96,8 +141,7 @@ fn crates_use_only_what_the_architecture_allows() {
         };
         for dependency in package["dependencies"].as_array().unwrap() {
             let used = dependency["name"].as_str().unwrap().strip_prefix("coffer-");
-            // The tests of every crate report skips through stdx.
-            let used = used.filter(|used| *used != "stdx" || dependency["kind"] != "dev");
+            let used = used.filter(|used| !TEST_SUPPORT.contains(used) || dependency["kind"] != "dev");
             if let Some(used) = used.filter(|used| !allowed.contains(used) && *used != name) {
                 faults.push(format!("{name} must not use {used}"));
             }
@@ -105,6 +149,78 @@ fn crates_use_only_what_the_architecture_allows() {
     }
     none(&faults);
     assert_eq!(seen.len(), ARROWS.len(), "{seen:?}");
+}
+
+#[test]
+fn testing_one_crate_selects_the_features_of_the_workspace() {
+    let workspace = compiled("--workspace");
+    let mut selections: Vec<String> = ARROWS.iter().map(|(name, _)| format!("-p coffer-{name}")).collect();
+    // What `tests/run` builds the programs with.
+    selections.push("--workspace --edges no-dev".to_owned());
+    let mut faults = Vec::new();
+    for selection in selections {
+        for rebuilt in compiled(&selection).difference(&workspace) {
+            let remedy = if rebuilt.starts_with("coffer-") {
+                "make its test support a default feature, and set `default-features = true` in [dev-dependencies]"
+            } else {
+                "run `cargo hakari generate`"
+            };
+            faults.push(format!("`{selection}` rebuilds {rebuilt}; {remedy}"));
+        }
+    }
+    none(&faults);
+}
+
+#[test]
+fn deployed_programs_omit_test_support() {
+    let mut crates = compiled("-p coffer-fe -p coffer-be -p coffer-broker -p coffer-ctl --edges no-dev");
+    crates.retain(|line| line.starts_with("coffer-") && line.split([':', ',']).any(|feature| feature == "testing"));
+    assert!(crates.is_empty(), "{crates:?}");
+}
+
+#[test]
+fn only_the_query_crate_and_the_server_depend_on_datafusion() {
+    let mut users = Vec::new();
+    for (name, _) in ARROWS {
+        if compiled(&format!("-p coffer-{name}")).iter().any(|line| line.starts_with("datafusion")) {
+            users.push(*name);
+        }
+    }
+    assert_eq!(users, ["fe-query", "fe"]);
+}
+
+/// The manifests set `test = false` on programs that have a library, and `doctest = false` on libraries.
+#[test]
+fn no_test_is_where_cargo_would_skip_it() {
+    let mut faults = Vec::new();
+    for path in sources() {
+        let text = read(&root().join(&path));
+        let has_library = root().join(&path).with_file_name("lib.rs").exists();
+        if path.ends_with("src/main.rs") && has_library && (text.contains("#[cfg(test)]") || text.contains("#[test]")) {
+            faults.push(format!("{}: move its tests to the library", path.display()));
+        }
+        let lines = text.lines().map(str::trim_start);
+        let fences = lines.filter_map(|line| line.strip_prefix("/// ```").or_else(|| line.strip_prefix("//! ```")));
+        if fences.step_by(2).any(|language| language.is_empty() || language.starts_with("rust")) {
+            faults.push(format!("{}: doctests do not run; write a unit test", path.display()));
+        }
+    }
+    none(&faults);
+}
+
+#[test]
+fn every_end_to_end_file_is_part_of_its_program() {
+    let mut faults = Vec::new();
+    for path in sources() {
+        let parts: Vec<&str> = path.iter().filter_map(|part| part.to_str()).collect();
+        let ["tests", "tests", program, file, ..] = parts[..] else { continue };
+        let main = format!("tests/tests/{program}/main.rs");
+        let declaration = format!("mod {};", file.trim_end_matches(".rs"));
+        if file != "main.rs" && !read(&root().join(&main)).contains(&declaration) {
+            faults.push(format!("{main}: add `{declaration}`"));
+        }
+    }
+    none(&faults);
 }
 
 #[test]
@@ -225,9 +341,8 @@ fn every_file_tells_its_story_and_is_short() {
 fn modules_of_a_crate_use_each_other_in_one_direction() {
     let mut graphs: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
     for path in sources().iter().filter(|path| !is_test_file(path)) {
-        let parts: Vec<&str> = path.iter().filter_map(|part| part.to_str()).collect();
-        let [package, "src", top, ..] = parts[..] else { continue };
-        let module = top.trim_end_matches(".rs");
+        let Some((package, inside)) = path.to_str().unwrap().split_once("/src/") else { continue };
+        let module = inside.split('/').next().unwrap().trim_end_matches(".rs");
         if ["lib", "main"].contains(&module) {
             continue;
         }
@@ -289,7 +404,13 @@ fn documents_name_only_what_exists() {
         .filter_map(|entry| entry.file_name().into_string().ok())
         .collect();
     let mut faults = Vec::new();
-    for document in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "repo/FORMAT.md"] {
+    let mut documents = Vec::from(
+        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "repo/FORMAT.md"].map(String::from),
+    );
+    for entry in std::fs::read_dir(root().join("docs/design")).unwrap() {
+        documents.push(format!("docs/design/{}", entry.unwrap().file_name().to_string_lossy()));
+    }
+    for document in documents.iter().filter(|name| name.ends_with(".md")) {
         let text = read(&root().join(document));
         for quoted in text.split('`').skip(1).step_by(2) {
             let path = quoted.split_whitespace().next().unwrap_or_default().trim_start_matches("./");
@@ -308,8 +429,8 @@ fn documents_name_only_what_exists() {
 #[test]
 fn example_configurations_list_every_option() {
     let mut faults = Vec::new();
-    for role in ["fe", "be", "broker"] {
-        let source = read(&root().join(role).join("src/config.rs"));
+    for (role, package) in [("fe", "fe/cluster"), ("be", "be"), ("broker", "broker")] {
+        let source = read(&root().join(package).join("src/config.rs"));
         let body = source.split_once("pub struct Config {").and_then(|(_, rest)| rest.split_once("\n}")).unwrap().0;
         let fields: BTreeSet<&str> = body
             .lines()

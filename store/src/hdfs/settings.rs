@@ -421,5 +421,4 @@ fn complete(properties: &mut BTreeMap<String, String>, nameservice: Option<&str>
 }
 
 #[cfg(test)]
-#[path = "settings_tests.rs"]
 mod tests;

@@ -1,6 +1,6 @@
 //! Frontends join and leave, and each of them takes every statement.
 
-use crate::faults::{others, replaced};
+use super::faults::{others, replaced};
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::data::{create, csv, fingerprint};

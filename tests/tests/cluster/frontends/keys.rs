@@ -1,7 +1,7 @@
 //! The key of the metadata's secrets is not replicated: a frontend that joins without it says which file is missing, makes no
 //! key of its own, and takes the file as soon as it is copied, as docs/security.md tells operators to.
 
-use crate::members::at;
+use super::members::at;
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::{Cluster, Outcome, eventually};

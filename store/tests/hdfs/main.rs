@@ -1,12 +1,8 @@
 //! A store in a real HDFS: one NameNode, three DataNodes, shared by all tests of this file but those of its modules.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-#[path = "hdfs/bad_network.rs"]
 mod a_bad_network;
-#[path = "hdfs/unnoticed.rs"]
 mod a_loss_unnoticed;
-#[path = "../../tests/servers/hdfs.rs"]
-mod server;
 
 use bytes::Bytes;
 use coffer_proto::v1::StorageSpec;
@@ -14,8 +10,8 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::hdfs::HdfsStore;
 use coffer_store::suite::Suite;
 use coffer_store::{Budget, ByteStream, LocalAccess, ObjectInfo, PutOptions, Store, from_bytes, open, read_all};
+use coffer_test_servers::Hdfs;
 use futures::{StreamExt, TryStreamExt, stream};
-use server::Hdfs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;

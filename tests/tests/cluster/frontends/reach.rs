@@ -1,9 +1,9 @@
 //! Frontends that are not reached, or were away for long: they neither take the lead nor disturb who has it, and are up to
 //! date again when they are back.
 
-use crate::faults::others;
-use crate::members::at;
-use crate::proxy::Network;
+use super::faults::others;
+use super::members::at;
+use super::proxy::Network;
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::mysql::Row;

@@ -1,8 +1,6 @@
 //! S3 when it does not go well: a server that answers each request from a script.
 
-#[path = "s3_faults/dialects.rs"]
 mod dialects;
-#[path = "s3_faults/environment.rs"]
 mod environment;
 
 use coffer_proto::v1::StorageSpec;

@@ -21,7 +21,7 @@ async fn a_killed_test_leaves_no_process_behind() -> Outcome {
         return be_the_victim().await;
     }
     let mut victim = tokio::process::Command::new(std::env::current_exe()?)
-        .args(["--exact", "a_killed_test_leaves_no_process_behind", "--nocapture"])
+        .args(["--exact", "harness::a_killed_test_leaves_no_process_behind", "--nocapture"])
         .env(VICTIM, "1")
         .stdout(Stdio::piped())
         .kill_on_drop(true)

@@ -1,7 +1,7 @@
 //! What goes wrong with machines and by hand: lost logs, old copies, changed addresses, several dropped at once.
 
-use crate::faults::others;
-use crate::members::{at, stopped_because};
+use super::faults::others;
+use super::members::{at, stopped_because};
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::{Cluster, Node, Outcome, eventually};

@@ -1,6 +1,6 @@
 //! What can happen to a leader, and how it comes back.
 
-use crate::proxy::Network;
+use super::proxy::Network;
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};

@@ -1,13 +1,10 @@
 //! A repository in HDFS, reached through the broker and directly, on a real HDFS (`tests/servers/hdfs`).
 
-#[path = "../servers/hdfs.rs"]
-mod server;
-
 use anyhow::Context;
+use coffer_test_servers::Hdfs;
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
-use server::Hdfs;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
 

@@ -1,17 +1,14 @@
 //! `cofferctl migrate` between two real clusters while the source is being loaded: through a directory with an interruption,
 //! through S3 and through HDFS.
 
-#[path = "../servers/hdfs.rs"]
-mod server;
-
 use anyhow::Context;
+use coffer_test_servers::Hdfs;
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::node::program;
 use coffer_tests::s3::S3;
 use coffer_tests::{Cluster, Outcome, eventually};
 use serde_json::Value;
-use server::Hdfs;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::sync::Arc;

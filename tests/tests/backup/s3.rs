@@ -35,7 +35,7 @@ async fn a_table_survives_in_s3() -> Outcome {
     StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(9, 0, 3_000)).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
 
-    sql.run(&s3.create_repository("BROKER local_broker", &s3.place(&s3.bucket, ""))).await?;
+    sql.run(&s3.create_repository("BROKER local_broker", &s3.place(&s3.bucket, "-broker"))).await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;

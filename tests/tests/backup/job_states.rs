@@ -1,17 +1,14 @@
 //! Jobs held at each of their states, and what happens to them there: CANCEL, a repository without room, rights that are
 //! taken away. Nothing of them may be left, and the label is free again. And what readers and loads see meanwhile.
 
-#[path = "../servers/hdfs.rs"]
-mod server;
-
 use anyhow::{Context, ensure};
 use coffer_stdx::testing;
+use coffer_test_servers::Hdfs;
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::mysql::Row;
 use coffer_tests::s3::S3;
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
-use server::Hdfs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;

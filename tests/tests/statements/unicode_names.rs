@@ -1,13 +1,10 @@
 //! Non-ASCII names in SQL, grants, stream load, every kind of repository, and `cofferctl migrate`.
 
-#[path = "../servers/hdfs.rs"]
-mod server;
-
+use coffer_test_servers::Hdfs;
 use coffer_tests::http::{StreamLoad, end_load};
 use coffer_tests::node::program;
 use coffer_tests::s3::S3;
 use coffer_tests::{Cluster, Outcome, Sql};
-use server::Hdfs;
 
 const ROWS: [[&str; 2]; 2] = [["1", "茶"], ["11", "café"]];
 

@@ -1,12 +1,12 @@
 //! A store in an HDFS behind a bad network. Each test has a cluster of its own and waits most of its time, so that they run
 //! beside all others; their names put them first.
 
-use crate::server::Hdfs;
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::Result;
 use coffer_store::suite::Suite;
 use coffer_store::suite::wire::Wire;
 use coffer_store::{LocalAccess, Store, open};
+use coffer_test_servers::Hdfs;
 use std::sync::Arc;
 
 fn store(namenode: &str) -> Result<Arc<dyn Store>> {

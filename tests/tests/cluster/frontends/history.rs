@@ -1,10 +1,10 @@
 //! Several clients create, drop and look up the same names through all frontends while the leader is killed, frozen and
-//! cut off; what they were told must be one history ([`crate::linear`]).
+//! cut off; what they were told must be one history ([`super::linear`]).
 
-use crate::faults::{Fault, replaced};
-use crate::linear::{Act, MAX_OPS, Op, is_linearizable};
-use crate::proxy::Network;
-use crate::soak;
+use super::faults::{Fault, replaced};
+use super::linear::{Act, MAX_OPS, Op, is_linearizable};
+use super::proxy::Network;
+use super::soak;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The last means: a majority of the frontends is lost for good, and one that is left becomes the cluster.
 
-use crate::members::{at, stopped_because};
+use super::members::{at, stopped_because};
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::data::{create, csv, fingerprint};
@@ -51,7 +51,7 @@ async fn one_of_three_becomes_the_cluster_and_the_others_come_back_empty() -> Ou
     }
     cluster.until_alive().await?;
     first.kill();
-    let mut sql = crate::faults::others(&cluster, first);
+    let mut sql = super::faults::others(&cluster, first);
     sql.run("CREATE DATABASE after_all").await.context("with the new majority")?;
     assert_eq!(sql.scalar("SELECT count(*) FROM d.t").await?, "310");
     Ok(())

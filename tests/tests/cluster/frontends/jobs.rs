@@ -2,9 +2,9 @@
 //!
 //! Files in the directory of `job_hold_dir` hold a job at a state until the fault has struck and another frontend leads.
 
-use crate::faults::{Fault, others, replaced};
-use crate::proxy::Network;
-use crate::soak;
+use super::faults::{Fault, others, replaced};
+use super::proxy::Network;
+use super::soak;
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::data::{create, csv, fingerprint};

@@ -1,14 +1,11 @@
 //! A storage that fills up in the middle of a job: the job ends with the cause in one sentence, nothing of it is left in the
 //! repository, and what fits is backed up the next time.
 
-#[path = "../servers/hdfs.rs"]
-mod server;
-
+use coffer_test_servers::Hdfs;
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::s3::S3;
 use coffer_tests::{Cluster, Outcome, Sql};
-use server::Hdfs;
 
 /// Rows whose files take more than 2 MiB, and such that take little.
 const MANY_ROWS: u64 = 90_000;

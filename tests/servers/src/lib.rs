@@ -1,6 +1,5 @@
-//! A real HDFS for tests, through `tests/servers/hdfs`, which says what it starts and how. Included by path into the
-//! tests that need it. It ends with its test process in every case: the script stops everything when its standard input
-//! closes.
+//! A real HDFS for tests, through `tests/servers/hdfs`, which says what it starts and how.
+//! It ends with its test process in every case: the script stops everything when its standard input closes.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Error, Write};
@@ -10,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// A running HDFS.
 #[derive(Debug)]
-pub(crate) struct Hdfs {
+pub struct Hdfs {
     facts: BTreeMap<String, String>,
     pipes: Mutex<(ChildStdin, BufReader<ChildStdout>)>,
     child: Child,
@@ -21,11 +20,10 @@ fn script() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("run by cargo")).join("../tests/servers/hdfs")
 }
 
-#[allow(dead_code, reason = "each test uses a part of it")]
 impl Hdfs {
     /// Start a variant with its options, `"simple --datanodes 3"`; `None` when HDFS is not installed on this machine,
     /// which is said, and is a failure where `CI` is set.
-    pub(crate) fn start(test: &str, variant: &str) -> std::io::Result<Option<Hdfs>> {
+    pub fn start(test: &str, variant: &str) -> std::io::Result<Option<Hdfs>> {
         if !Command::new(script()).arg("installed").status()?.success() {
             let reason = "HDFS is not installed (tests/servers/hdfs install)";
             assert!(!std::env::var("CI").is_ok_and(|ci| ci == "true"), "{test}: {reason}");
@@ -55,12 +53,12 @@ impl Hdfs {
     }
 
     /// What the script told about the cluster, such as the address of `nn1`.
-    pub(crate) fn fact(&self, name: &str) -> &str {
+    pub fn fact(&self, name: &str) -> &str {
         self.facts.get(name).unwrap_or_else(|| panic!("no {name} in {:?}", self.facts))
     }
 
     /// A command of the script's `run`; what it answered.
-    pub(crate) fn tell(&self, command: &str) -> std::io::Result<String> {
+    pub fn tell(&self, command: &str) -> std::io::Result<String> {
         let mut pipes = self.pipes.lock().unwrap_or_else(PoisonError::into_inner);
         let (input, output) = &mut *pipes;
         writeln!(input, "{command}")?;
@@ -73,7 +71,7 @@ impl Hdfs {
     }
 
     /// A folder that everybody may write to.
-    pub(crate) fn folder(&self, path: &str) -> std::io::Result<()> {
+    pub fn folder(&self, path: &str) -> std::io::Result<()> {
         self.tell(&format!("web PUT {path} op=MKDIRS&permission=777")).map(drop)
     }
 }

@@ -1,0 +1,15 @@
+//! End-to-end tests of backup, restore and repositories.
+
+mod backup_statements;
+mod brokers;
+mod full_storage;
+mod hdfs;
+mod job_company;
+mod job_faults;
+mod job_states;
+mod main_path;
+mod repository;
+mod rescue;
+mod restore_options;
+mod s3;
+mod shared_location;

@@ -1,0 +1,11 @@
+//! End-to-end tests of replication, fail-over and crash recovery.
+
+mod crash_loop;
+mod decommission;
+mod disks;
+mod frontends;
+mod lost_backends;
+mod metadata;
+mod power;
+mod repair;
+mod restart;

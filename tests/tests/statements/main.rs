@@ -1,0 +1,14 @@
+//! End-to-end tests of SQL statements, loads and client drivers.
+
+mod bad_input;
+mod clients;
+mod definitions;
+mod differential;
+mod habits;
+mod models;
+mod schema_changes;
+mod sql;
+mod statement_limits;
+mod stream_load;
+mod two_phase;
+mod unicode_names;
