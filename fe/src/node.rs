@@ -135,6 +135,7 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
         Context { meta, backends, loads, engine, jobs, login, audit, config, dynamics, processes, started_ms };
     shutdown.spawn(forward::follow(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::dynamic::scheduler::run(context.clone(), shutdown.clone()));
+    shutdown.spawn(crate::exec::purge::run(context.clone(), shutdown.clone()));
     Ok(Parts { context, metrics })
 }
 

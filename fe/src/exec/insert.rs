@@ -161,10 +161,7 @@ impl Reader {
             return Ok(Chunk::Query(as_texts(&text, &kinds(&self.schema, &self.named)).unwrap_or(text)));
         };
         let origins = origins(&self.schema, &self.table, &self.named, literals.width())?;
-        literals
-            .batches(&self.schema, &origins)
-            .map(Chunk::Literals)
-            .map_err(|error| renumbered(&error, before).unwrap_or(error))
+        literals.batches(&self.schema, &origins, before).map(Chunk::Literals)
     }
 }
 
@@ -177,14 +174,6 @@ fn chunks(source: String, rows: usize) -> Box<dyn Iterator<Item = String> + Send
         }
         None => Box::new(std::iter::once(source)),
     }
-}
-
-/// An error that ends with a row number within a chunk, with the number within the statement instead.
-fn renumbered(error: &Error, before: u64) -> Option<Error> {
-    let (text, end) = error.message().rsplit_once("row ")?;
-    let digits = end.trim_end_matches(')');
-    let row = before + digits.parse::<u64>().ok()?;
-    Some(Error::new(error.kind(), format!("{text}row {row}{}", &end[digits.len()..])).numbered(error.number()))
 }
 
 /// The types of the columns that the values of a source row are for.

@@ -21,7 +21,7 @@ mod service;
 pub use hints::follow;
 pub use service::service;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Reason, Result};
 use crate::exec::{self, Answer, Context, Session, Unclear, privilege};
 use crate::limits;
 use crate::raft::Leader;
@@ -189,7 +189,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
 
 fn nobody(error: &Error) -> Error {
     // Who waited for a read barrier says the same already.
-    if error.message().starts_with(NOT_READY) {
+    if error.reason() == Some(Reason::NoLeader) {
         return Error::unavailable(format!("{}; the statement was not begun", error.message()));
     }
     Error::unavailable(format!(

@@ -9,7 +9,7 @@ use crate::exec::{Answer, Context, Done, RowSet, Session};
 use crate::limits;
 use crate::raft::{Leader, NodeId, Peers};
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
-use coffer_proto::status::{from_status, from_wire};
+use coffer_proto::status::{from_status, from_wire, is_refused};
 use coffer_proto::v1;
 use coffer_proto::v1::forward_reply::Kind;
 use coffer_proto::v1::leader_client::LeaderClient;
@@ -33,12 +33,11 @@ pub(super) async fn run(
     let message = message(peers, session, text, (request, wait), id);
     let peer = format!("frontend {address}");
     let answer = async {
-        let replies = client.forward(message).await.map_err(|status| from_status(&status, &peer));
-        match replies {
+        match client.forward(message).await {
             Ok(replies) => read(replies.into_inner(), (&peer, &mut session.database)).await,
             // Nothing was connected, so nothing was sent.
-            Err(error) if refused(&error) => Tried::NotBegun(error),
-            Err(error) => failed(error),
+            Err(status) if is_refused(&status) => Tried::NotBegun(from_status(&status, &peer)),
+            Err(status) => failed(from_status(&status, &peer)),
         }
     };
     tokio::select! {
@@ -96,11 +95,6 @@ fn message(
         variables: session.variables.clone().into_iter().collect::<HashMap<_, _>>(),
         wait_ms: (wait.as_millis() as u64).max(1),
     }
-}
-
-/// Whether nobody listened at the address.
-fn refused(error: &Error) -> bool {
-    error.kind() == ErrorKind::Unavailable && error.message().to_ascii_lowercase().contains("connection refused")
 }
 
 fn failed(error: Error) -> Tried {
@@ -191,7 +185,5 @@ mod tests {
         assert!(matches!(refusal(told(&Error::not_leader("x"), false)), Tried::Lost(_)));
         assert!(matches!(failed(Error::unavailable("broke")), Tried::Lost(_)));
         assert!(matches!(failed(Error::denied("dropped")), Tried::Answered(Err(_))));
-        assert!(refused(&Error::unavailable("frontend h:1: tcp connect error: Connection refused (os error 111)")));
-        assert!(!refused(&Error::unavailable("frontend h:1: broken pipe")));
     }
 }

@@ -71,7 +71,11 @@ pub async fn drop_database(
 /// the data: it gets a moment to finish, and one that runs on keeps the database from being dropped.
 async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
     let Some(job) = context.meta.view(|state| state.running_job(db)) else { return Ok(None) };
-    if job.kind == JobKind::Backup {
+    let may_finish = match job.kind {
+        JobKind::Backup => true,
+        JobKind::Restore => false,
+    };
+    if may_finish {
         wait_briefly(context, |state| state.running_job(db).is_none()).await;
         let failure = context.meta.view(|state| state.backups.get(&job.id)?.error.clone());
         return failure.map_or(Ok(None), |JobError { message, .. }| {

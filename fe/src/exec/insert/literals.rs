@@ -47,13 +47,13 @@ impl Literals {
     }
 
     /// Batches of whole rows. `origins` says for each column of the table which value of a row it takes; left out ones are
-    /// filled with their default.
-    pub(super) fn batches(&self, schema: &Schema, origins: &[Option<usize>]) -> Result<Vec<RecordBatch>> {
+    /// filled with their default. `before` counts the rows of earlier chunks, for messages.
+    pub(super) fn batches(&self, schema: &Schema, origins: &[Option<usize>], before: u64) -> Result<Vec<RecordBatch>> {
         // The time of now is taken once for all rows.
         let defaults: Vec<Option<String>> = schema.columns.iter().map(super::convert::default_text).collect();
         let mut batches = Vec::new();
         let mut builder = BatchBuilder::new(schema);
-        for (number, row) in self.rows.iter().enumerate() {
+        for (number, row) in (before..).zip(&self.rows) {
             let place = format!("(row {})", number + 1);
             if row.len() != self.width() {
                 let text = format!("Column count doesn't match value count at row {}", number + 1);
@@ -228,7 +228,7 @@ mod tests {
 
     fn one(kind: ColumnType, literal: &str) -> Result<String> {
         let literals = Literals::of(&format!("VALUES ({literal})")).unwrap();
-        let batches = literals.batches(&schema(&[kind]), &[Some(0)])?;
+        let batches = literals.batches(&schema(&[kind]), &[Some(0)], 0)?;
         Ok(array_value_to_string(batches[0].column(0), 0).unwrap())
     }
 
@@ -281,12 +281,12 @@ mod tests {
         let text = format!("VALUES {}", vec!["(1, 'x')"; 10_000].join(", "));
         let literals = Literals::of(&text).unwrap();
         let schema = schema(&[ColumnType::String, ColumnType::Int, ColumnType::Int]);
-        let batches = literals.batches(&schema, &[Some(1), None, Some(0)]).unwrap();
+        let batches = literals.batches(&schema, &[Some(1), None, Some(0)], 0).unwrap();
         assert_eq!(batches.iter().map(RecordBatch::num_rows).collect::<Vec<_>>(), [BATCH_ROWS, 10_000 - BATCH_ROWS]);
         assert_eq!(array_value_to_string(batches[1].column(1), 5).unwrap(), "7");
         let uneven = Literals::of("VALUES (1, 2), (3)").unwrap();
         assert_eq!(
-            uneven.batches(&schema, &[Some(0), Some(1), None]).unwrap_err().number(),
+            uneven.batches(&schema, &[Some(0), Some(1), None], 0).unwrap_err().number(),
             crate::exec::insert::COLUMN_COUNT
         );
     }
