@@ -1,8 +1,8 @@
 //! The command line of `coffer-fe`: serve, or do one of the [`Tool`]s; the options choose the same directory for both.
 
-use crate::config::Config;
 use crate::tools::Tool;
 use clap::Parser;
+use coffer_fe_cluster::config::Config;
 use coffer_stdx::Result;
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -6,9 +6,9 @@
 //! system at once and not synced: a crash of the machine may lose the last ones, a crash of this process those in the queue.
 //! Statements are masked here. Anybody can fail to log in, so those lines are rationed: a stranger must not push the others out.
 
-use crate::error::{Context, Error, Result};
 use crate::metrics::Metrics;
-use crate::sql::mask::masked_head;
+use coffer_fe_meta::error::{Context, Error, Result};
+use coffer_fe_sql::mask::masked_head;
 use coffer_stdx::time::now_ms;
 use coffer_table::calendar;
 use serde_json::json;
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_line_says_who_what_and_how_it_ended() {
-        let error = crate::error::unknown_table("t");
+        let error = coffer_fe_meta::error::unknown_table("t");
         let record = Record {
             kind: "statement",
             user: "eve",

@@ -1,13 +1,11 @@
 //! The HTTP service: `/api/health` and `/api/ready` for load balancers and people, `/metrics` for Prometheus, and the stream
 //! load redirect. All but the first two ask for a user of the cluster.
 
-use crate::error::Error;
 use crate::exec::Context;
 use crate::load;
 use crate::load::http::unauthorized;
 use crate::login::{basic_credentials, host_of};
 use crate::metrics::{Metrics, Seen};
-use crate::raft::Leader;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
@@ -15,6 +13,8 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use coffer_fe_meta::error::Error;
+use coffer_fe_raft::Leader;
 use coffer_proto::secret::is_metrics_token;
 use serde_json::json;
 use std::net::SocketAddr;
@@ -90,7 +90,7 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
 fn seen(context: &Context) -> Seen {
     let count = |number: usize| number as u64;
     // Counting takes a while in a large catalog; changes go on meanwhile.
-    let state = context.meta.view(crate::meta::state::State::clone);
+    let state = context.meta.view(coffer_fe_meta::state::State::clone);
     let tables = || state.databases.values().flat_map(|database| database.tables.values());
     let partitions = tables().flat_map(|table| table.partitions.values());
     let tablets = partitions.map(|partition| partition.tablets.len()).sum();
@@ -113,7 +113,7 @@ fn seen(context: &Context) -> Seen {
             ("open_transaction", count(open)),
         ],
         meta: context.meta.figures(),
-        last_jobs: crate::job::last_jobs(&state),
+        last_jobs: coffer_fe_backup::last_jobs(&state),
         nodes_alive: [("backend", count(backends)), ("broker", count(brokers.count()))],
     }
 }

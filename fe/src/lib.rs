@@ -1,31 +1,30 @@
-//! The frontend: SQL over the MySQL protocol, replicated metadata, job decisions.
+//! The frontend server: the MySQL and HTTP listeners, statement execution and loads. It re-exports the other frontend crates.
 //!
-//! Modules, bottom to top (each imports only from those above it in this list):
-//! `error config limits account vault | sql | catalog | meta | raft | metrics tools arguments | audit login | backends | custody |
-//! replica | load | query | job | exec | forward | mysql http | node`.
+//! Modules, bottom to top: `metrics tools arguments | audit login | load | exec | forward | mysql http | node`.
 
-pub mod account;
 pub mod arguments;
 pub mod audit;
-pub mod backends;
-pub mod catalog;
-pub mod config;
-pub mod custody;
-pub mod error;
 pub mod exec;
 pub mod forward;
 pub mod http;
-pub mod job;
-pub mod limits;
 pub mod load;
 pub mod login;
-pub mod meta;
 pub mod metrics;
 pub mod mysql;
 pub mod node;
-pub mod query;
-pub mod raft;
-pub mod replica;
-pub mod sql;
 pub mod tools;
-pub mod vault;
+
+pub use coffer_fe_backup as job;
+pub use coffer_fe_cluster::backends;
+pub use coffer_fe_cluster::config;
+pub use coffer_fe_cluster::key_management as custody;
+pub use coffer_fe_cluster::keyring as vault;
+pub use coffer_fe_cluster::replica;
+pub use coffer_fe_meta as meta;
+pub use coffer_fe_meta::account;
+pub use coffer_fe_meta::catalog;
+pub use coffer_fe_meta::error;
+pub use coffer_fe_meta::limits;
+pub use coffer_fe_query as query;
+pub use coffer_fe_raft as raft;
+pub use coffer_fe_sql as sql;

@@ -5,15 +5,15 @@
 //! login with the right password never waits, and other users of the same address (a proxy, a NAT) are not touched. What is
 //! remembered is bounded, in memory only, and forgotten after a while without failures.
 
-use crate::account::{Digests, Who};
 use crate::audit::{Audit, Record};
-use crate::error::{Error, Result, login_denied, number};
 use crate::metrics::Metrics;
-use crate::raft::Meta;
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coffer_fe_meta::account::{Digests, Who};
+use coffer_fe_meta::error::{Error, Result, login_denied, number};
+use coffer_fe_raft::Meta;
 use coffer_proto::door::origin;
 use coffer_stdx::secret::Secret;
 use std::collections::HashMap;
@@ -188,9 +188,9 @@ impl Failures {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::account::{AccountName, NewPassword};
-    use crate::meta::command::{AccountChange, Command};
     use axum::http::HeaderValue;
+    use coffer_fe_meta::account::{AccountName, NewPassword};
+    use coffer_fe_meta::command::{AccountChange, Command};
 
     #[test]
     fn failures_wait_longer_and_longer_and_are_forgotten() {

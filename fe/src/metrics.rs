@@ -1,9 +1,9 @@
 //! Every metric of a frontend.
 
-use crate::error::{Error, Result};
-use crate::job::LastJobs;
-use crate::meta::jobs::JobKind;
-use crate::raft::Figures;
+use coffer_fe_backup::LastJobs;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::jobs::JobKind;
+use coffer_fe_raft::Figures;
 use prometheus::{
     Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };

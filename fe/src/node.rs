@@ -6,16 +6,18 @@
 //! hand finish for a while, and closes the log last. What was acknowledged is durable whatever happens.
 
 use crate::audit::Audit;
-use crate::config::Config;
-use crate::error::{Context as _, Error, Result};
 use crate::exec::Context;
 use crate::exec::processes::Processes;
 use crate::login::Login;
 use crate::metrics::Metrics;
 use crate::mysql::Server;
-use crate::query::Engine;
-use crate::raft::{Meta, Opening};
-use crate::{backends, custody, forward, http, job, limits, load, raft};
+use crate::{forward, http, load};
+use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::{backends, key_management};
+use coffer_fe_meta::error::{Context as _, Error, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_query::Engine;
+use coffer_fe_raft::{Meta, Opening};
 use coffer_proto::channel;
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::tls;
@@ -64,8 +66,8 @@ impl Node {
         Ok(Node { config, mysql, http, grpc, query_workers: false })
     }
 
-    /// Run queries in child processes of this executable. Its `main` must call [`crate::query::run_worker`] when the only
-    /// argument is [`crate::query::WORKER_ARGUMENT`].
+    /// Run queries in child processes of this executable. Its `main` must call [`coffer_fe_query::run_worker`] when the only
+    /// argument is [`coffer_fe_query::WORKER_ARGUMENT`].
     pub fn with_query_workers(self) -> Node {
         Node { query_workers: true, ..self }
     }
@@ -115,8 +117,8 @@ fn opening(config: &Config) -> Opening {
 
 fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdown) -> Result<Parts> {
     let backends = backends::start(meta.clone(), Arc::clone(&config), shutdown.clone());
-    custody::begin(&meta, backends.vault())?;
-    shutdown.spawn(custody::follow(meta.clone(), backends.clone(), shutdown.clone()));
+    key_management::begin(&meta, backends.vault())?;
+    shutdown.spawn(key_management::follow(meta.clone(), backends.clone(), shutdown.clone()));
     let metrics = Metrics::new()?;
     let audit = match config.audit_log {
         true => Audit::start(&config.audit_path(), metrics.clone())?,
@@ -127,9 +129,9 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
     let loads = load::start(meta.clone(), backends.clone(), Arc::clone(&config), front, shutdown.clone());
     let new_engine = if query_workers { Engine::with_workers } else { Engine::new };
     let engine = new_engine(meta.clone(), backends.clone(), &config)?;
-    let jobs = job::start(meta.clone(), backends.clone(), Arc::clone(&config), shutdown.clone());
-    shutdown.spawn(raft::membership::supervise(meta.clone(), shutdown.clone()));
-    shutdown.spawn(raft::upgrade::supervise(meta.clone(), shutdown.clone()));
+    let jobs = coffer_fe_backup::start(meta.clone(), backends.clone(), Arc::clone(&config), shutdown.clone());
+    shutdown.spawn(coffer_fe_raft::membership::supervise(meta.clone(), shutdown.clone()));
+    shutdown.spawn(coffer_fe_raft::upgrade::supervise(meta.clone(), shutdown.clone()));
     let (processes, started_ms, dynamics) = (Processes::default(), now_ms(), crate::exec::dynamic::Dynamics::default());
     let context =
         Context { meta, backends, loads, engine, jobs, login, audit, config, dynamics, processes, started_ms };
@@ -153,7 +155,7 @@ async fn services(
     let grpc_stop = shutdown.token();
     let internal = channel::server()
         .layer(secret::guard())
-        .add_service(raft::service::service(context.meta.clone()))
+        .add_service(coffer_fe_raft::service::service(context.meta.clone()))
         .add_service(forward::service(context.clone()))
         .add_service(load::service::service(context.loads.clone()))
         .serve_with_incoming_shutdown(channel::incoming(grpc), async move { grpc_stop.cancelled().await });

@@ -1,11 +1,11 @@
 //! What `coffer-fe` does besides serving: the first day of a cluster, and means for bad ones. All work on the metadata directory
 //! of a frontend that does not run, and say what they did.
 
-use crate::config::Config;
-use crate::error::{Error, Result};
-use crate::meta::jobs::JobKind;
-use crate::raft::offline::{self, Offline};
 use clap::Subcommand;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::jobs::JobKind;
+use coffer_fe_raft::offline::{self, Offline};
 use coffer_stdx::secret::{MASK, is_secret_key};
 use serde::Serialize;
 use serde_json::Value;
@@ -116,9 +116,9 @@ fn recover(config: &Config, confirmed: bool, out: &mut impl Write) -> Result<()>
 
 /// One JSON object; a table, load or job at a time is in memory beside the state.
 fn dump(offline: &Offline, out: &mut impl Write) -> Result<()> {
-    use crate::catalog::map::Map;
+    use coffer_fe_meta::catalog::map::Map;
     let state = offline.state();
-    let core = crate::meta::state::State {
+    let core = coffer_fe_meta::state::State {
         databases: Map::new(),
         transactions: Map::new(),
         bin: Map::new(),

@@ -18,6 +18,7 @@
 use crate::checksum::{Checksum, parse_hex, write_hex};
 use coffer_stdx::{Error, Result};
 use coffer_store::path::MAX_SEGMENT_BYTES;
+use coffer_table::name::is_name_char;
 use std::fmt;
 use std::str::FromStr;
 
@@ -38,11 +39,6 @@ pub const MAX_LABEL_BYTES: usize = MAX_SEGMENT_BYTES - SNAPSHOT_PREFIX.len();
 const MAX_NAME_CHARS: usize = 64;
 const MAX_LABEL_CHARS: usize = 128;
 const TIMESTAMP_PATTERN: &[u8; 19] = b"dddd-dd-dd-dd-dd-dd";
-
-/// Whether a character may be part of a name or label: a letter, digit or combining mark of any script, `_` or `-`.
-pub fn is_name_char(character: char) -> bool {
-    character == '-' || unicode_ident::is_xid_continue(character)
-}
 
 /// Check a repository name: 1 to 64 of [`is_name_char`], in at most [`MAX_NAME_BYTES`].
 pub fn check_name(name: &str) -> Result<()> {

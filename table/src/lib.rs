@@ -9,6 +9,7 @@ pub mod layout;
 pub mod list;
 pub mod merge;
 pub mod model;
+pub mod name;
 pub mod range;
 pub mod route;
 pub mod scalar;

@@ -22,16 +22,16 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("repo", &["store", "table", "stdx"]),
     ("broker", &["store", "proto", "stdx"]),
     ("be", &["repo", "store", "table", "proto", "stdx"]),
-    ("fe-meta", &["repo", "table", "mysql", "proto", "stdx"]),
-    ("fe-sql", &["fe-meta", "repo", "table", "stdx"]),
+    ("fe-meta", &["table", "mysql", "proto", "stdx"]),
+    ("fe-sql", &["fe-meta", "table", "mysql", "proto", "stdx"]),
     ("fe-raft", &["fe-meta", "table", "proto", "stdx"]),
-    ("fe-schema", &["fe-sql", "fe-meta", "repo", "table", "proto", "stdx"]),
+    ("fe-schema", &["fe-sql", "fe-meta", "table", "mysql", "proto", "stdx"]),
     ("fe-cluster", &["fe-raft", "fe-meta", "repo", "store", "table", "mysql", "proto", "stdx"]),
     (
         "fe-backup",
         &["fe-cluster", "fe-schema", "fe-raft", "fe-sql", "fe-meta", "repo", "store", "table", "proto", "stdx"],
     ),
-    ("fe-query", &["fe-cluster", "fe-schema", "fe-raft", "fe-sql", "fe-meta", "table", "mysql", "proto", "stdx"]),
+    ("fe-query", &["fe-cluster", "fe-raft", "fe-sql", "fe-meta", "store", "table", "mysql", "proto", "stdx"]),
     (
         "fe",
         &[

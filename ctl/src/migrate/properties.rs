@@ -1,6 +1,6 @@
 //! What RESTORE would say to `--restore-property`, known before the backup. Pure.
 //!
-//! It follows `fe/src/exec/restore/properties.rs`, which has the last word.
+//! It follows `fe/backup/src/submit/restore/properties.rs`, which has the last word.
 
 /// Keys and values, as given.
 type Properties = [(String, String)];

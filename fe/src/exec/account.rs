@@ -2,15 +2,15 @@
 //!
 //! Each statement is one entry of the log; passwords are made into digests before they get there.
 
-use crate::account::{AccountName, Digests, Grants, Privilege, ROOT, Scope, User, built_in_role};
-use crate::error::{Error, ErrorKind, Result};
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::privilege::scope;
 use crate::exec::session::Session;
-use crate::meta::command::{AccountChange, Command};
-use crate::meta::state::State;
-use crate::sql::ast::{AccountStatement, Granted, GrantsOf};
+use coffer_fe_meta::account::{AccountName, Digests, Grants, Privilege, ROOT, Scope, User, built_in_role};
+use coffer_fe_meta::command::{AccountChange, Command};
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{AccountStatement, Granted, GrantsOf};
 use std::collections::BTreeSet;
 
 const GRANTS_COLUMNS: [&str; 9] = [
@@ -82,10 +82,10 @@ pub(super) async fn run(context: &Context, session: &Session, statement: Account
     }
 }
 
-fn user_of(grantee: crate::account::Grantee) -> Result<AccountName> {
+fn user_of(grantee: coffer_fe_meta::account::Grantee) -> Result<AccountName> {
     match grantee {
-        crate::account::Grantee::User(name) => Ok(name),
-        crate::account::Grantee::Role(_) => Err(Error::not_supported("a role for a role is not supported")),
+        coffer_fe_meta::account::Grantee::User(name) => Ok(name),
+        coffer_fe_meta::account::Grantee::Role(_) => Err(Error::not_supported("a role for a role is not supported")),
     }
 }
 
@@ -185,10 +185,10 @@ fn list(held: &BTreeSet<Privilege>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::account::Grantee;
     use crate::exec::sample;
-    use crate::meta::apply::apply;
-    use crate::meta::command::Outcome;
+    use coffer_fe_meta::account::Grantee;
+    use coffer_fe_meta::apply::apply;
+    use coffer_fe_meta::command::Outcome;
 
     #[test]
     fn grants_and_roles_are_shown_with_what_roles_add() {

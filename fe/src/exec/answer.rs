@@ -1,6 +1,6 @@
 //! What a statement answers.
 
-use crate::query::QueryStream;
+use coffer_fe_query::QueryStream;
 
 /// The answer to one statement.
 #[derive(Debug)]

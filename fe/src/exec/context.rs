@@ -1,15 +1,15 @@
 //! What statements work with.
 
 use crate::audit::Audit;
-use crate::backends::Backends;
-use crate::config::Config;
 use crate::exec::dynamic::Dynamics;
 use crate::exec::processes::Processes;
-use crate::job::Jobs;
 use crate::load::Loads;
 use crate::login::Login;
-use crate::query::Engine;
-use crate::raft::Meta;
+use coffer_fe_backup::Jobs;
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_query::Engine;
+use coffer_fe_raft::Meta;
 use std::sync::Arc;
 
 /// Handles to everything below; cloned freely.

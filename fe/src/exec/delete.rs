@@ -1,12 +1,12 @@
 //! DELETE FROM: checked here against the schema, done as a transaction by `load::delete`.
 
-use crate::error::{Error, Result};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::ddl::chosen_partitions;
 use crate::exec::session::Session;
 use crate::load::Begin;
-use crate::sql::ast::Delete;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_sql::ast::Delete;
 
 /// DELETE.
 pub(super) async fn delete(context: &Context, session: &Session, delete: Delete) -> Result<Answer> {

@@ -5,13 +5,13 @@ use super::context::Context;
 use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
-    account, backup, bin, cluster, ddl, delete, filter, help, insert, names, node_config, privilege, query, repository,
-    restore, settings, show, variables, view,
+    account, backup, cluster, ddl, delete, filter, help, insert, names, node_config, privilege, query, recycle_bin,
+    repository, restore, settings, show, variables, view,
 };
-use crate::account::Rights;
-use crate::error::{Error, Result, database_denied};
-use crate::meta::state::State;
-use crate::sql::ast::{
+use coffer_fe_meta::account::Rights;
+use coffer_fe_meta::error::{Error, Result, database_denied};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{
     BackupStatement, ClusterStatement, DatabaseStatement, ObjectName, RecycleBinStatement, RepositoryStatement,
     SessionStatement, Statement, TableLock, TableStatement, ViewStatement,
 };
@@ -106,10 +106,10 @@ async fn run_database(context: &Context, session: &mut Session, statement: Datab
 
 async fn run_recycle_bin(context: &Context, session: &Session, statement: RecycleBinStatement) -> Result<Answer> {
     match statement {
-        RecycleBinStatement::Recover(recover) => bin::recover(context, session, &recover).await,
-        RecycleBinStatement::EraseBin { kind, id } => bin::erase(context, kind, id).await,
+        RecycleBinStatement::Recover(recover) => recycle_bin::recover(context, session, &recover).await,
+        RecycleBinStatement::EraseBin { kind, id } => recycle_bin::erase(context, kind, id).await,
         RecycleBinStatement::ShowRecycleBin(filter) => {
-            from_catalog(context, session, |state, _| bin::show(state, &context.backends, &filter))
+            from_catalog(context, session, |state, _| recycle_bin::show(state, &context.backends, &filter))
         }
     }
 }

@@ -3,10 +3,10 @@
 //! Columns are found ignoring case. Values compare as numbers when both sides are numbers, else as text without regard
 //! to ASCII case, as MySQL's default collation does.
 
-pub use crate::account::pattern::{chooser, like, like_exactly};
-use crate::error::{Error, Result};
 use crate::exec::answer::RowSet;
-use crate::sql::ast::{RowCondition, RowFilter, RowOperator};
+pub use coffer_fe_meta::account::pattern::{chooser, like, like_exactly};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_sql::ast::{RowCondition, RowFilter, RowOperator};
 use std::cmp::Ordering;
 
 /// The rows that the filter keeps, in its order.
@@ -41,7 +41,7 @@ fn find(set: &RowSet, name: &str) -> Result<usize> {
     let found = set.columns.iter().position(|column| column.eq_ignore_ascii_case(name));
     found.ok_or_else(|| {
         Error::invalid(format!("Unknown column '{name}' in this SHOW; its columns are {}", set.columns.join(", ")))
-            .numbered(crate::error::number::UNKNOWN_COLUMN)
+            .numbered(coffer_fe_meta::error::number::UNKNOWN_COLUMN)
     })
 }
 

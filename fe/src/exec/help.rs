@@ -119,5 +119,4 @@ fn category_rows(category: &str) -> RowSet {
 }
 
 #[cfg(test)]
-#[path = "help_tests.rs"]
 mod tests;

@@ -3,15 +3,14 @@
 //! A statement that changes something checks what it can against a view of the state, proposes one command, and answers
 //! when that is durable. Nothing of it lives outside the log, so a crash at any point leaves it done or not begun.
 //!
-//! Modules, bottom to top: `answer`, `session`, `processes`, `names`, `variables`, `placement`, `text`, `periods` |
+//! Modules, bottom to top: `answer`, `session`, `processes`, `names`, `variables` |
 //! `filter`, `dynamic` | `context` | `privilege` | `account`, `settings`, `help`, `ddl`, `cluster`, `delete`, `insert`,
-//! `query`, `repository`, `backup`, `restore`, `view`, `bin` | `show`, `purge` | `dispatch`. The scheduler of `dynamic`
+//! `query`, `repository`, `backup`, `restore`, `view`, `recycle_bin` | `show`, `purge` | `dispatch`. The scheduler of `dynamic`
 //! stands above `ddl`.
 
 mod account;
 pub mod answer;
 pub mod backup;
-mod bin;
 mod cluster;
 pub mod context;
 pub mod ddl;
@@ -24,12 +23,11 @@ mod help_topics;
 pub mod insert;
 pub mod names;
 mod node_config;
-mod periods;
-pub mod placement;
 pub mod privilege;
 pub mod processes;
 pub(crate) mod purge;
 pub mod query;
+mod recycle_bin;
 pub mod repository;
 pub mod restore;
 #[cfg(test)]
@@ -37,9 +35,11 @@ mod sample;
 pub mod session;
 pub mod settings;
 pub mod show;
-pub mod text;
 pub mod variables;
 mod view;
+
+pub use coffer_fe_schema::placement;
+pub use coffer_fe_schema::text;
 
 pub use answer::{Answer, Done, RowSet};
 pub use context::Context;

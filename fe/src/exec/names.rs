@@ -1,6 +1,6 @@
 //! Names that belong to the system, and addresses. The form of names is checked by the parser.
 
-use crate::error::{Error, Result};
+use coffer_fe_meta::error::{Error, Result};
 
 /// Names that are taken by the system.
 pub const INFORMATION_SCHEMA: &str = "information_schema";
@@ -14,7 +14,7 @@ pub fn is_system_database(name: &str) -> bool {
 /// CREATE DATABASE of a name that the system has taken.
 pub fn check_not_reserved(name: &str) -> Result<()> {
     if RESERVED_DATABASES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
-        return Err(crate::error::database_exists(name));
+        return Err(coffer_fe_meta::error::database_exists(name));
     }
     Ok(())
 }

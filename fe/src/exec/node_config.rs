@@ -1,13 +1,13 @@
 //! ADMIN SHOW and SET BACKEND or BROKER CONFIG: this frontend asks the processes themselves, all at the same time. What is
 //! set holds until they stop; their files are the operator's.
 
-use crate::error::{Error, Result};
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::filter::chooser;
 use crate::exec::names::host_and_port;
-use crate::meta::state::State;
-use crate::sql::ast::NodeConfig;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::NodeConfig;
 use coffer_proto::v1::options_client::OptionsClient;
 use coffer_proto::v1::{ChangeOptions, ProcessOption};
 use coffer_proto::{channel, status};

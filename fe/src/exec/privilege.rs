@@ -4,18 +4,18 @@
 //! Rights are looked up for every statement, so that GRANT, REVOKE and DROP USER act on sessions that are open. What a
 //! statement reads by way of the query engine is checked where its tables are pinned (`query::pin`), and lists leave out what the user may not see.
 
-use crate::account::{AccountName, Grantee, Privilege, Rights, Scope, Who};
-use crate::error::{self, Error, Result, database_denied, privilege_needed, table_denied};
 use crate::exec::context::Context;
 use crate::exec::names::is_system_database;
 use crate::exec::session::Session;
-use crate::meta::state::State;
-use crate::sql::ast::{
+use Privilege::{Admin, Alter, Create, Drop, Grant, Load, Node, Select};
+use coffer_fe_meta::account::{AccountName, Grantee, Privilege, Rights, Scope, Who};
+use coffer_fe_meta::error::{self, Error, Result, database_denied, privilege_needed, table_denied};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{
     AccountStatement, BackupStatement, BinKind, ClusterStatement, DatabaseStatement, GrantOn, Granted, GrantsOf,
     ObjectName, RecycleBinStatement, RepositoryStatement, SessionStatement, Statement, TableChange, TableLock,
     TableStatement, ViewStatement,
 };
-use Privilege::{Admin, Alter, Create, Drop, Grant, Load, Node, Select};
 use std::collections::BTreeSet;
 use std::iter;
 
@@ -424,5 +424,4 @@ pub(super) fn may_kill(context: &Context, session: &Session) -> Result<bool> {
 }
 
 #[cfg(test)]
-#[path = "privilege_tests.rs"]
 mod tests;

@@ -1,8 +1,8 @@
 //! Who is connected and what they do, for SHOW PROCESSLIST and the connection limit.
 
-use crate::error::{Error, Result, number};
 use crate::exec::answer::RowSet;
-use crate::sql::mask::masked_head;
+use coffer_fe_meta::error::{Error, Result, number};
+use coffer_fe_sql::mask::masked_head;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;

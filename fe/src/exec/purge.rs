@@ -1,9 +1,9 @@
 //! Background task of the leader that erases expired entries from the recycle bin.
 
-use crate::error::Result;
 use crate::exec::context::Context;
-use crate::meta::command::Command;
-use crate::meta::definition::Definition;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::definition::Definition;
+use coffer_fe_meta::error::Result;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use std::time::Duration;

@@ -1,13 +1,13 @@
 //! SELECT, EXPLAIN and the like: handed to the query engine with what the session says.
 
-use crate::error::{Error, Result};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::privilege;
 use crate::exec::session::Session;
 use crate::exec::variables;
-use crate::query::Caller;
-use crate::sql::{self, ast::Statement};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_query::Caller;
+use coffer_fe_sql::ast::Statement;
 use coffer_mysql::Column;
 use tokio::sync::Semaphore;
 
@@ -21,7 +21,7 @@ static LONG_PARSES: Semaphore = Semaphore::const_new(4);
 /// Parse a statement without holding up the threads that run Raft and other connections.
 pub(crate) async fn parse(text: &str) -> Result<Statement> {
     let text = text.to_owned();
-    parsing(text.len(), move || sql::parse(&text)).await
+    parsing(text.len(), move || coffer_fe_sql::parse(&text)).await
 }
 
 /// Run `work`, which parses so many bytes of SQL, on a blocking thread.

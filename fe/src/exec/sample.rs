@@ -1,11 +1,11 @@
 //! A small state for the tests of SHOW.
 
-use crate::catalog::cluster::Access;
 use crate::exec::ddl::sample::column;
-use crate::meta::apply::apply;
-use crate::meta::command::{Command, NewBackup, NewPartition, NewRepository, NewTable, Outcome};
-use crate::meta::rules;
-use crate::meta::state::State;
+use coffer_fe_meta::apply::apply;
+use coffer_fe_meta::catalog::cluster::Access;
+use coffer_fe_meta::command::{Command, NewBackup, NewPartition, NewRepository, NewTable, Outcome};
+use coffer_fe_meta::feature_version;
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId};
 use coffer_table::{Bound, Column, ColumnType, KeyRange, Scalar, Schema};
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ fn partition(name: &str, lower: Bound, upper: Bound) -> NewPartition {
 
 /// Two backends, databases `db` and `empty`, tables `db.t` (three partitions of two buckets and replicas) and `db.plain`.
 pub(crate) fn state() -> State {
-    let mut state = State { rules: rules::KNOWN, ..State::default() };
+    let mut state = State { rules: feature_version::KNOWN, ..State::default() };
     apply(&mut state, &Command::Bootstrap { cluster_id: "c1".to_owned() });
     let addresses = vec![("b1".to_owned(), 9050), ("b2".to_owned(), 9050)];
     assert_eq!(apply(&mut state, &Command::AddBackends { addresses, now_ms: 1_000 }), Outcome::Done);

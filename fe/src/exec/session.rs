@@ -1,6 +1,6 @@
 //! What one connection remembers between statements.
 
-use crate::account::Who;
+use coffer_fe_meta::account::Who;
 use coffer_stdx::Error;
 use std::collections::BTreeMap;
 use std::sync::Arc;

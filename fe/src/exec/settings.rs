@@ -4,12 +4,12 @@
 //! Bounds that are the same on every frontend are no options; those that scripts ask for by name are shown as ones that
 //! cannot be changed, and one that scripts set before they do something else is taken and changes nothing.
 
-use crate::error::{Error, Result};
 use crate::exec::answer::{Answer, Done, RowSet};
 use crate::exec::context::Context;
 use crate::exec::filter::chooser;
-use crate::limits::MAX_ENDED_JOBS_PER_DATABASE;
-use crate::sql::ast::Properties;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::limits::MAX_ENDED_JOBS_PER_DATABASE;
+use coffer_fe_sql::ast::Properties;
 use coffer_stdx::options;
 
 /// The options that each frontend has for itself.
@@ -118,7 +118,7 @@ pub(super) fn set(context: &Context, wanted: &Properties, everywhere: bool) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::names;
+    use coffer_fe_sql::names;
 
     #[test]
     fn what_only_the_leader_uses_is_shown_as_it_is_there() {

@@ -4,12 +4,12 @@
 //! meaning of statements is followed (`time_zone`) or refused (modes of `sql_mode`). Values are kept as
 //! `SELECT @@name` shows them; switches are 1 and 0 there, ON and OFF in SHOW VARIABLES.
 
-use crate::config::Config;
-use crate::error::{Error, Result, number};
 use crate::exec::session::Session;
-use crate::limits;
-use crate::query::zone;
-use crate::sql::names::UNICODE_NAMES;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_meta::error::{Error, Result, number};
+use coffer_fe_meta::limits;
+use coffer_fe_query::zone;
+use coffer_fe_sql::names::UNICODE_NAMES;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -377,7 +377,7 @@ pub fn autocommit_is_off(session: &Session) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::ast::{SessionStatement, Statement};
+    use coffer_fe_sql::ast::{SessionStatement, Statement};
 
     fn session(pairs: &[(&str, &str)]) -> Result<Session> {
         let mut session = Session::new(1, "root", "h");
@@ -434,14 +434,14 @@ mod tests {
         assert_eq!(read(&one, "transaction_isolation"), "REPEATABLE-READ");
         let back = session(&[("names", "utf8"), ("names", "default")]).unwrap();
         assert_eq!(read(&back, "character_set_client"), "utf8mb4");
-        assert_eq!(session(&[("names", "big5")]).unwrap_err().kind(), crate::error::ErrorKind::NotSupported);
+        assert_eq!(session(&[("names", "big5")]).unwrap_err().kind(), coffer_fe_meta::error::ErrorKind::NotSupported);
     }
 
     #[test]
     fn settings_that_would_not_be_followed_are_refused() {
         for value in ["ANSI_QUOTES", "STRICT_TRANS_TABLES,ansi", "concat(@@sql_mode, ',NO_BACKSLASH_ESCAPES')"] {
             let error = session(&[("sql_mode", value)]).unwrap_err();
-            assert_eq!(error.kind(), crate::error::ErrorKind::NotSupported, "{value}");
+            assert_eq!(error.kind(), coffer_fe_meta::error::ErrorKind::NotSupported, "{value}");
         }
         assert!(session(&[("sql_mode", "concat(@@sql_mode, ',STRICT_TRANS_TABLES')"), ("sql_mode", "")]).is_ok());
         for zone in ["SYSTEM", "+02:00", "-03:30", "UTC", "default"] {
@@ -516,7 +516,7 @@ mod tests {
             ("SET NAMES binary", None),
             ("SET NAMES DEFAULT", None),
         ] {
-            let Ok(Statement::Session(SessionStatement::Set(assignments))) = crate::sql::parse(sql) else {
+            let Ok(Statement::Session(SessionStatement::Set(assignments))) = coffer_fe_sql::parse(sql) else {
                 panic!("{sql}")
             };
             let mut session = Session::new(1, "root", "h");

@@ -1,20 +1,20 @@
 //! CREATE VIEW, ALTER VIEW, DROP VIEW, SHOW CREATE VIEW, SHOW VIEW and SHOW VIEWS.
 
-use crate::account::Rights;
-use crate::catalog::view::View;
-use crate::error::{self, Error, Result, number};
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::ddl::noted;
 use crate::exec::filter::chooser;
 use crate::exec::query::caller;
 use crate::exec::session::Session;
-use crate::limits;
-use crate::meta::command::Command;
-use crate::meta::definition::{Definition, NewView};
-use crate::meta::state::State;
-use crate::query::{Described, view_reads};
-use crate::sql::ast::{CreateView, ObjectName};
+use coffer_fe_meta::account::Rights;
+use coffer_fe_meta::catalog::view::View;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::definition::{Definition, NewView};
+use coffer_fe_meta::error::{self, Error, Result, number};
+use coffer_fe_meta::limits;
+use coffer_fe_meta::state::State;
+use coffer_fe_query::{Described, view_reads};
+use coffer_fe_sql::ast::{CreateView, ObjectName};
 use coffer_mysql::{quote, quote_identifier};
 use coffer_proto::ids::TableId;
 use coffer_stdx::time::now_ms;

@@ -1,10 +1,10 @@
 //! SHOW PROCESSLIST and KILL: each frontend has connections of its own, and is asked for them.
 
 use super::remote;
-use crate::error::{Error, Result, number};
 use crate::exec::{self, Answer, Context, Session};
-use crate::raft::NodeId;
-use crate::sql::ast::Statement;
+use coffer_fe_meta::error::{Error, Result, number};
+use coffer_fe_raft::NodeId;
+use coffer_fe_sql::ast::Statement;
 use futures::future::join_all;
 
 /// The connections of all frontends together, or the end of one of them wherever it is.
@@ -67,8 +67,8 @@ fn settle(unknown: Error, answers: Answers) -> Result<Answer> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::ErrorKind;
     use crate::exec::Done;
+    use coffer_fe_meta::error::ErrorKind;
 
     #[test]
     fn who_knows_the_connection_answers_and_who_is_silent_is_named() {

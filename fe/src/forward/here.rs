@@ -1,11 +1,11 @@
 //! A statement at the leader, whoever sent it.
 
 use super::Tried;
-use crate::error::{Error, ErrorKind, Result};
 use crate::exec::{self, Answer, Context, Session};
-use crate::meta::command::Outcome;
-use crate::raft::{Leader, Request};
-use crate::sql::ast::Statement;
+use coffer_fe_meta::command::Outcome;
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_raft::{Leader, Request};
+use coffer_fe_sql::ast::Statement;
 use coffer_proto::ids::BackendId;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(super) async fn run(
     }
     let backends: Vec<BackendId> = context.meta.view(|state| state.backends.keys().copied().collect());
     context.backends.acquainted(&backends, ACQUAINTED_WITHIN).await;
-    if !super::place::is_repeatable(&statement) {
+    if !super::route::is_repeatable(&statement) {
         return end(exec::execute(context, session, statement).await);
     }
     let request = Request::new(request);

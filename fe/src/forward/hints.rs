@@ -2,8 +2,8 @@
 //! It is a hint: whoever acts on it finds out.
 
 use crate::exec::Context;
-use crate::limits;
-use crate::raft::{Leader, NodeId};
+use coffer_fe_meta::limits;
+use coffer_fe_raft::{Leader, NodeId};
 use coffer_proto::v1;
 use coffer_proto::v1::leader_client::LeaderClient;
 use coffer_stdx::Result;

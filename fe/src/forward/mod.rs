@@ -1,34 +1,34 @@
 //! Any frontend takes any statement: here it is decided where one runs, and it is brought there and back.
 //!
-//! What only looks at the catalog runs here after a barrier ([`crate::raft::Meta::barrier`]), or at once when the session
+//! What only looks at the catalog runs here after a barrier ([`coffer_fe_raft::Meta::barrier`]), or at once when the session
 //! is content with what this frontend has. What changes something, or needs what only the leader knows, runs at the leader,
 //! with the session of the client ([`remote`]; the leader's side is [`service`]). When the leader is lost meanwhile, the
-//! statement is sent again to the next one under the same request id, so that it takes effect once ([`crate::raft::Request`]).
-//! Without a leader a statement waits a bounded time, the same for all its tries together (`patience`).
+//! statement is sent again to the next one under the same request id, so that it takes effect once ([`coffer_fe_raft::Request`]).
+//! Without a leader a statement waits a bounded time, the same for all its tries together (`deadline`).
 //!
 //! Nothing is durable here. A crash of this frontend in the middle leaves the statement done or not done at the leader.
 //!
-//! Modules, bottom to top: `patience`, `place` | `here`, `remote` | `connections` | this file, `service`, `hints`.
+//! Modules, bottom to top: `deadline`, `route` | `here`, `remote` | `connections` | this file, `service`, `hints`.
 
 mod connections;
+mod deadline;
 mod here;
 mod hints;
-mod patience;
-mod place;
 mod remote;
+mod route;
 mod service;
 
 pub use hints::follow;
 pub use service::service;
 
-use crate::error::{Error, Reason, Result};
 use crate::exec::{self, Answer, Context, Session, Unclear, privilege};
-use crate::limits;
-use crate::raft::Leader;
-use crate::sql::ast::{SessionStatement, Statement, TableStatement};
+use coffer_fe_meta::error::{Error, Reason, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_raft::Leader;
+use coffer_fe_sql::ast::{SessionStatement, Statement, TableStatement};
 use coffer_mysql::Column;
-use patience::Patience;
-use place::Place;
+use deadline::Patience;
+use route::Place;
 use tokio::time::Instant;
 
 /// What operators know, and look for.
@@ -46,7 +46,7 @@ enum Tried {
 
 /// Run a statement; `text` is what it was parsed from.
 pub async fn run(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
-    match place::of(&statement) {
+    match route::of(&statement) {
         Place::Here => exec::execute(context, session, statement).await,
         Place::Connections => connections::run(context, session, text, statement).await,
         Place::HereAndLeader => {
@@ -68,7 +68,7 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
         Place::Leader => {
             let answer = at_leader(context, session, text, statement).await?;
             // A session that reads without a barrier sees at least what it did itself.
-            if !place::wants_newest(session)
+            if !route::wants_newest(session)
                 && let Err(error) = context.meta.barrier().await
             {
                 tracing::debug!(%error, "a statement is done; this frontend has not heard of it yet");
@@ -79,7 +79,7 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
 }
 
 async fn catch_up(context: &Context, session: &Session) -> Result<()> {
-    if place::wants_newest(session) { context.meta.barrier().await } else { Ok(()) }
+    if route::wants_newest(session) { context.meta.barrier().await } else { Ok(()) }
 }
 
 /// The columns that the answer to a statement will have; none when it has no rows. What is not a query tells its columns only
@@ -87,7 +87,7 @@ async fn catch_up(context: &Context, session: &Session) -> Result<()> {
 pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Result<Vec<Column>> {
     let statement = exec::query::parse(text).await?;
     if let Statement::Query(query) = &statement {
-        if place::of(&statement) == Place::Reader {
+        if route::of(&statement) == Place::Reader {
             catch_up(context, session).await?;
         }
         return exec::columns(context, session, query).await;
@@ -126,9 +126,9 @@ async fn allowed(context: &Context, session: &Session, statement: &Statement, pa
 async fn at_leader(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
     let mut patience = Patience::new();
     allowed(context, session, &statement, &mut patience).await?;
-    let repeatable = place::is_repeatable(&statement);
+    let repeatable = route::is_repeatable(&statement);
     // The same statement again after an unclear end is the same request, whatever was looked at in between.
-    let changes = place::changes(&statement);
+    let changes = route::changes(&statement);
     let earlier = if changes { session.given_again(text) } else { None };
     let is_unclear = earlier.is_some();
     let request = earlier.unwrap_or_else(|| uuid::Uuid::new_v4().simple().to_string());

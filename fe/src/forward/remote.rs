@@ -4,10 +4,10 @@
 //! or cut off gives none.
 
 use super::Tried;
-use crate::error::{Error, ErrorKind, Result};
 use crate::exec::{Answer, Context, Done, RowSet, Session};
-use crate::limits;
-use crate::raft::{Leader, NodeId, Peers};
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_raft::{Leader, NodeId, Peers};
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
 use coffer_proto::status::{from_status, from_wire, is_refused};
 use coffer_proto::v1;
@@ -178,7 +178,7 @@ mod tests {
             number: u32::from(error.number()),
             not_begun,
         };
-        let exists = crate::error::database_exists("d");
+        let exists = coffer_fe_meta::error::database_exists("d");
         let Tried::Answered(Err(error)) = refusal(told(&exists, false)) else { panic!("an answer") };
         assert_eq!(error, exists);
         assert!(matches!(refusal(told(&Error::not_leader("x"), true)), Tried::NotBegun(_)));

@@ -1,13 +1,12 @@
 //! What the leader does for frontends that follow it.
 
-use super::place::{self, Place};
+use super::route::{self, Place};
 use super::{Tried, here};
-use crate::error::{Error, Result};
 use crate::exec::{self, Answer, Context, RowSet, Session};
-use crate::limits;
-use crate::raft::Leader;
-use crate::raft::service::check;
-use crate::sql;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_raft::Leader;
+use coffer_fe_raft::service::check;
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
 use coffer_proto::ids::BackendId;
 use coffer_proto::status::{to_status, to_wire};
@@ -100,7 +99,7 @@ async fn replies((tried, left_database): (Tried, bool)) -> Vec<Kind> {
     }
 }
 
-async fn collect(query: crate::query::QueryStream) -> Result<RowSet> {
+async fn collect(query: coffer_fe_query::QueryStream) -> Result<RowSet> {
     let mut set = RowSet::new(query.columns.iter().map(|column| column.name.clone()));
     let mut batches = query.into_rows();
     while let Some(batch) = batches.try_next().await? {
@@ -136,8 +135,8 @@ impl leader_server::Leader for Service {
     async fn connections(&self, request: Request<v1::ForwardRequest>) -> Result<Response<Self::ForwardStream>, Status> {
         let request = request.into_inner();
         check(&self.context.meta, request.peer.as_ref()).map_err(|error| to_status(&error))?;
-        let answer = match sql::parse(&request.statement) {
-            Ok(statement) if place::of(&statement) == Place::Connections => {
+        let answer = match coffer_fe_sql::parse(&request.statement) {
+            Ok(statement) if route::of(&statement) == Place::Connections => {
                 exec::execute(&self.context, &mut session(&request), statement).await
             }
             Ok(_) => Err(Error::invalid("this is no statement about connections")),

@@ -5,9 +5,9 @@
 //! leaves a transaction that its deadline aborts; after it the rows go, whatever fails.
 
 use super::{Begin, Loads};
-use crate::catalog::table::FIRST_VERSION;
-use crate::meta::command::Command;
-use crate::raft::ahead;
+use coffer_fe_meta::catalog::table::FIRST_VERSION;
+use coffer_fe_meta::command::Command;
+use coffer_fe_raft::ahead;
 use coffer_proto::ids::{PartitionId, TransactionId};
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{ErrorKind, Result};
@@ -49,8 +49,8 @@ impl Loads {
 mod tests {
     use super::*;
     use crate::load::tests::loads;
-    use crate::meta::command::Outcome;
-    use crate::raft::Request;
+    use coffer_fe_meta::command::Outcome;
+    use coffer_fe_raft::Request;
 
     fn begin(label: &str) -> Begin {
         Begin { database: "d".to_owned(), table: "t".to_owned(), label: label.to_owned(), timeout_s: 0 }

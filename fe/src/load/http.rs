@@ -7,7 +7,6 @@
 
 use super::Loads;
 use super::ledger::{Begun, statement};
-use crate::error::number;
 use crate::login::{basic_credentials, host_of};
 use axum::Router;
 use axum::extract::{ConnectInfo, Path, State};
@@ -15,6 +14,7 @@ use axum::http::header::{CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::put;
+use coffer_fe_meta::error::number;
 use coffer_proto::tls::http_scheme;
 use coffer_stdx::secret::Secret;
 use coffer_stdx::{Error, Result};

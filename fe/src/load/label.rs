@@ -1,8 +1,8 @@
 //! Labels of loads: what they may look like.
 
-use crate::sql::names::ANY_SCRIPT;
-use coffer_repo::layout::is_name_char;
+use coffer_fe_sql::names::ANY_SCRIPT;
 use coffer_stdx::{Error, Result};
+use coffer_table::name::is_name_char;
 
 /// Longest label, characters.
 const MAX_CHARS: usize = 128;

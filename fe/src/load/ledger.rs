@@ -5,7 +5,7 @@
 
 use super::Loads;
 use crate::audit::Record;
-use crate::error::Error;
+use coffer_fe_meta::error::Error;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;

@@ -2,46 +2,46 @@
 //!
 //! Who loads (a backend on behalf of an HTTP client, INSERT in this process) begins a transaction, writes rows to backends
 //! itself, and finishes. Finishing commits through Raft when a majority of replicas of every touched tablet has its rows
-//! ([`majority`]); from then on the load will become visible whatever fails. The publisher of the leader tells all backends
+//! ([`quorum`]); from then on the load will become visible whatever fails. The publisher of the leader tells all backends
 //! ([`publisher`], [`publication`]) and makes the load visible when a majority of every tablet has its new version.
 //!
 //! What a crash leaves: before the commit, staged rows on backends that the deadline aborts and discards. After it, a
 //! committed transaction that the next leader publishes. A backend that was away is told when it registers: staged rows
 //! are published or discarded, versions it missed are published in order. A replica that never got the rows of a load does
-//! not advance past it; it answers no reads of later versions until it is repaired ([`crate::replica::repair`]).
+//! not advance past it; it answers no reads of later versions until it is repaired ([`coffer_fe_cluster::replica::repair`]).
 //!
 //! A two-phase load stops after its first half: precommitted, its rows durable where a commit needs them, until the client
 //! says commit or abort ([`two_phase`]) or its time is over.
 //!
-//! Modules, bottom to top: `majority`, `label`, `elsewhere`, `ledger` | `publication` | this file | `delete`,
+//! Modules, bottom to top: `quorum`, `label`, `leader_forwarding`, `ledger` | `publication` | this file | `delete`,
 //! `two_phase`, `publisher`, `service`, `http`.
 
 mod delete;
-mod elsewhere;
 pub mod http;
 mod label;
+mod leader_forwarding;
 mod ledger;
-mod majority;
 mod publication;
 mod publisher;
+mod quorum;
 #[cfg(test)]
 mod sample;
 pub mod service;
 mod two_phase;
 
-use crate::account::{Privilege, Who};
 use crate::audit::Audit;
-use crate::backends::Backends;
-use crate::catalog::table::Table;
-use crate::catalog::transaction::TransactionState;
-use crate::config::Config;
-use crate::error::table_denied;
 use crate::login::Login;
-use crate::meta::command::{Command, Outcome};
-use crate::meta::state::State;
-use crate::raft::Meta;
-use crate::replica::{Replicas, drain};
-use crate::sql::ast::ObjectName;
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::replica::{Replicas, decommission};
+use coffer_fe_meta::account::{Privilege, Who};
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::catalog::transaction::TransactionState;
+use coffer_fe_meta::command::{Command, Outcome};
+use coffer_fe_meta::error::table_denied;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::Meta;
+use coffer_fe_sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, DbId, TableId, TransactionId};
 use coffer_proto::v1;
 use coffer_stdx::error::Reason;
@@ -49,7 +49,7 @@ use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use ledger::Ledger;
-use majority::Verdict;
+use quorum::Verdict;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -107,7 +107,7 @@ pub fn start(
 ) -> Loads {
     let loads = Loads::new(meta, backends, config, (login, audit), shutdown.clone());
     shutdown.spawn(publisher::run(loads.clone(), loads.shared.backends.events(), shutdown.clone()));
-    shutdown.spawn(drain::run(loads.shared.replicas.clone(), shutdown.clone()));
+    shutdown.spawn(decommission::run(loads.shared.replicas.clone(), shutdown.clone()));
     loads
 }
 
@@ -229,7 +229,7 @@ impl Loads {
             let (_, table) = state
                 .table_by_id(transaction.db, transaction.table)
                 .ok_or_else(|| Error::conflict(format!("the table of transaction {id} was dropped during the load")))?;
-            majority::decide(table, &request.tablets)
+            quorum::decide(table, &request.tablets)
         })
     }
 
@@ -373,7 +373,7 @@ fn plan(state: &State, (db, table): (DbId, TableId), addresses: Vec<v1::BackendA
 /// Leave out the addresses of dead backends where a majority is left: waiting for them would take longer than the load.
 fn spare_dead(plan: &mut v1::LoadPlan, alive: impl Fn(u64) -> bool) {
     let lives = |tablet: &v1::TabletReplicas| tablet.backend_ids.iter().filter(|backend| alive(**backend)).count();
-    if plan.tablets.iter().all(|tablet| lives(tablet) >= majority::majority(tablet.backend_ids.len())) {
+    if plan.tablets.iter().all(|tablet| lives(tablet) >= quorum::majority(tablet.backend_ids.len())) {
         plan.backends.retain(|backend| alive(backend.backend_id));
     }
 }

@@ -4,11 +4,11 @@
 //! become visible in the order in which they were committed. What is in the recycle bin is told to publish like the rest, so
 //! that it can come back with all that was committed, but nobody waits for it.
 
-use super::majority::majority;
-use crate::catalog::bin::Dropped;
-use crate::catalog::table::{FIRST_VERSION, Partition, Table};
-use crate::catalog::transaction::{Transaction, TransactionState};
-use crate::meta::state::State;
+use super::quorum::majority;
+use coffer_fe_meta::catalog::recycle_bin::Dropped;
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
+use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, PartitionId, TableId, TabletId, TransactionId};
 use coffer_proto::v1::{PublishTablet, PublishVersion};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -338,7 +338,7 @@ mod tests {
         let (db, known) = (database.id, database.tables.values_mut().next().unwrap());
         let partition = known.partitions.remove(&PartitionId(1)).unwrap();
         let put = |state: &mut State, what: Dropped| {
-            let entry = crate::catalog::bin::BinEntry { dropped_ms: 1, what };
+            let entry = coffer_fe_meta::catalog::recycle_bin::BinEntry { dropped_ms: 1, what };
             state.bin.insert(entry.what.id(), entry);
         };
         let table = known.id;

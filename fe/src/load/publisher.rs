@@ -6,16 +6,16 @@
 //!
 //! Nothing here is durable. A new leader finds committed loads in the state and starts again; repeating a publish that was
 //! done is harmless. Visible loads that a backend missed are found when it registers: from the staged loads it names, and
-//! shortly after from the versions it reports. Replicas that this does not help are copied from others ([`crate::replica::repair`]).
+//! shortly after from the versions it reports. Replicas that this does not help are copied from others ([`coffer_fe_cluster::replica::repair`]).
 
 use super::Loads;
 use super::publication::{Publication, Tracker, lagging};
-use crate::backends::Event;
-use crate::catalog::transaction::TransactionState;
-use crate::meta::command::Command;
-use crate::meta::state::State;
-use crate::raft::Leadership;
-use crate::replica::repair::{Ended as Repaired, Repairs};
+use coffer_fe_cluster::backends::Event;
+use coffer_fe_cluster::replica::repair::{Ended as Repaired, Repairs};
+use coffer_fe_meta::catalog::transaction::TransactionState;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::Leadership;
 use coffer_proto::ids::{BackendId, TableId, TabletId, TransactionId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
@@ -587,7 +587,7 @@ mod tests {
             (transaction.db, transaction.table)
         });
         let late = Command::BeginTransaction { label: "late".to_owned(), db, table, now_ms: 0, deadline_ms: 1 };
-        let crate::meta::command::Outcome::Created(id) = meta.propose(late).await.unwrap() else { panic!("no id") };
+        let coffer_fe_meta::command::Outcome::Created(id) = meta.propose(late).await.unwrap() else { panic!("no id") };
         until(&loads, &v1::LoadPlan { transaction_id: id, ..v1::LoadPlan::default() }, "ABORTED").await;
         assert_eq!(state_of(&meta, &plan), "PREPARE");
     }

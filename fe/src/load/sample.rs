@@ -1,10 +1,10 @@
 //! Tables and transactions for the tests of this folder.
 
-use crate::catalog::transaction::{Transaction, TransactionState};
-use crate::replica::fixtures::{DB, TABLE};
+use coffer_fe_cluster::replica::fixtures::{DB, TABLE};
+use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};
 use coffer_proto::ids::{PartitionId, TransactionId};
 
-pub(super) use crate::replica::fixtures::{state, table};
+pub(super) use coffer_fe_cluster::replica::fixtures::{state, table};
 
 /// A committed transaction with this id and place in the order, of the given partitions and versions.
 pub(super) fn committed(id: u64, sequence: u64, versions: &[(u64, u64)]) -> Transaction {

@@ -1,11 +1,11 @@
 //! The gRPC service that backends call for loads they coordinate, at any frontend.
 
-use super::elsewhere::{leader, marked};
+use super::leader_forwarding::{leader, marked};
 use super::ledger::{Begun, statement};
 use super::{Begin, Loads};
 use crate::audit::Record;
-use crate::error::Error;
 use crate::login::host_of;
+use coffer_fe_meta::error::Error;
 use coffer_proto::channel::MAX_MESSAGE_BYTES;
 use coffer_proto::ids::TransactionId;
 use coffer_proto::status::to_status;

@@ -2,9 +2,9 @@
 
 use super::sample::table;
 use super::*;
-use crate::config::Live;
 use crate::metrics::Metrics;
-use crate::replica::fixtures::meta_with_table;
+use coffer_fe_cluster::config::Live;
+use coffer_fe_cluster::replica::fixtures::meta_with_table;
 use coffer_proto::v1::{FinishLoadRequest, TabletWritten};
 use coffer_table::Schema;
 use tokio::io::AsyncWriteExt;
@@ -140,9 +140,9 @@ async fn loads_need_a_login_and_the_right_to_load() {
     meta.propose(serde_json::from_str(old).unwrap()).await.unwrap();
     let error = check("u", "").await.unwrap_err();
     assert_eq!((error.number(), error.message()), (1142, "LOAD command denied to user 'u'@'h' for table 't'"));
-    let to = crate::account::Grantee::User(crate::account::AccountName::from_key("u"));
-    let scope = crate::account::Scope::Database("d".to_owned());
-    let grant = crate::meta::command::AccountChange::Grant { to, scope, privileges: [Privilege::Load].into() };
+    let to = coffer_fe_meta::account::Grantee::User(coffer_fe_meta::account::AccountName::from_key("u"));
+    let scope = coffer_fe_meta::account::Scope::Database("d".to_owned());
+    let grant = coffer_fe_meta::command::AccountChange::Grant { to, scope, privileges: [Privilege::Load].into() };
     meta.propose(Command::Account(grant)).await.unwrap();
     assert!(check("u", "").await.is_ok());
 }

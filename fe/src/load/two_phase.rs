@@ -7,11 +7,11 @@
 //! load aborted.
 
 use super::Loads;
-use crate::account::{Privilege, Who};
-use crate::catalog::transaction::{Transaction, TransactionState};
-use crate::error::table_denied;
-use crate::meta::command::Command;
-use crate::meta::state::State;
+use coffer_fe_meta::account::{Privilege, Who};
+use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::error::table_denied;
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::TransactionId;
 use coffer_proto::v1;
 use coffer_stdx::time::now_ms;

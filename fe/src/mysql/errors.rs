@@ -1,6 +1,6 @@
 //! Our errors as MySQL clients see them: number, SQL state, sentence. The one table.
 
-use crate::error::{Error, ErrorKind, number};
+use coffer_fe_meta::error::{Error, ErrorKind, number};
 use coffer_mysql::ServerError;
 
 /// Anything without a number of its own.
@@ -78,7 +78,7 @@ fn shown(message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error;
+    use coffer_fe_meta::error;
 
     #[test]
     fn known_errors_have_the_numbers_and_states_of_mysql() {

@@ -1,11 +1,11 @@
 //! The MySQL protocol for operators and their tools: `coffer_mysql` speaks it, this folder ties it to [`crate::exec`].
 //!
-//! Modules, bottom to top: `arrivals`, `errors`, `reply` | `session` | `server`.
+//! Modules, bottom to top: `unauthenticated`, `errors`, `reply` | `session` | `server`.
 
-mod arrivals;
 pub mod errors;
 mod reply;
 mod server;
 mod session;
+mod unauthenticated;
 
 pub use server::Server;

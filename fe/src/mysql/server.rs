@@ -3,14 +3,14 @@
 //! Beyond `max_connections` a client is told so after its login. Those that have not logged in count apart ([`Arrivals`]), and
 //! are bounded as well, so that nobody can make the process grow or keep others out.
 
-use super::arrivals::{Arrivals, MAX_ARRIVING};
 use super::errors::to_server_error;
 use super::session::Conversation;
-use crate::account::Digests;
-use crate::error::Error;
+use super::unauthenticated::{Arrivals, MAX_ARRIVING};
 use crate::exec::{Context, Session, variables};
 use crate::metrics::Metrics;
 use async_trait::async_trait;
+use coffer_fe_meta::account::Digests;
+use coffer_fe_meta::error::Error;
 use coffer_mysql::error::TOO_MANY_CONNECTIONS;
 use coffer_mysql::{Account, Client, Credentials, Peer, ServerError, ServerOptions, Service, serve};
 use coffer_proto::door::tune;

@@ -3,16 +3,15 @@
 use super::errors::to_server_error;
 use super::reply;
 use crate::audit::Record;
-use crate::error::{Error, ErrorKind, Result, number, pattern_too_long};
 use crate::exec::privilege::need_to_see;
 use crate::exec::{self, Answer, Context, Session, filter};
 use crate::forward;
-use crate::limits;
 use crate::metrics::Metrics;
-use crate::query::QueryStream;
-use crate::sql;
-use crate::sql::ast::{ObjectName, SessionStatement, Statement};
 use async_trait::async_trait;
+use coffer_fe_meta::error::{Error, ErrorKind, Result, number, pattern_too_long};
+use coffer_fe_meta::limits;
+use coffer_fe_query::QueryStream;
+use coffer_fe_sql::ast::{ObjectName, SessionStatement, Statement};
 use coffer_mysql::{Column, ColumnType, Prepared, Reply, Row, ServerError, Value, params};
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -280,7 +279,7 @@ impl coffer_mysql::Session for Conversation {
     }
 
     fn may_abandon(&self, sql: &str) -> bool {
-        sql::stops_with_client(sql)
+        coffer_fe_sql::stops_with_client(sql)
     }
 
     fn idle_timeout(&self) -> Option<Duration> {

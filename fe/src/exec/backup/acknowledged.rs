@@ -1,9 +1,9 @@
 //! Loads that were acknowledged before a BACKUP, and cannot be seen yet: a backup has what can be seen.
 
-use super::objects::Chosen;
-use crate::catalog::database::Database;
 use crate::exec::context::Context;
-use crate::meta::state::State;
+use coffer_fe_backup::submit::backup::objects::Chosen;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -68,7 +68,7 @@ fn unseen(state: &State, db: DbId, awaited: &BTreeMap<PartitionId, u64>) -> BTre
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exec::backup::sample::{database, table};
+    use coffer_fe_meta::fixtures::{database, table};
 
     #[test]
     fn only_what_is_chosen_and_on_its_way_is_awaited() {

@@ -4,7 +4,7 @@
 //! Files are read from the manifests, so a small snapshot costs a few requests more; of a large one only the objects in
 //! the snapshot's own folder and the partitions are listed, with what was left out.
 
-use crate::error::Result;
+use coffer_fe_meta::error::Result;
 use coffer_repo::{FileRecord, Repository, SnapshotId, SnapshotInfo, TabletRecord};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,14 +4,14 @@
 //! removed when the statement is given again, see `coffer_repo`. An unfinished backup beside a complete one of its label, which
 //! SHOW SNAPSHOT does not tell of, goes along if it may, and stays if somebody may still be writing it.
 
-use crate::catalog::cluster::Repository;
-use crate::error::{Context as _, Error, ErrorKind, Result};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::repository;
-use crate::meta::jobs::{JobKind, JobRef};
-use crate::meta::state::State;
-use crate::sql::ast::DropSnapshot;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
+use coffer_fe_meta::jobs::{JobKind, JobRef};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::DropSnapshot;
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::{SnapshotEntry, SnapshotId, SnapshotStatus, layout};
 use coffer_stdx::time::now_ms;

@@ -3,27 +3,26 @@
 mod acknowledged;
 mod directory;
 mod drop;
-mod objects;
-pub mod properties;
-#[cfg(test)]
-pub(crate) mod sample;
 pub(in crate::exec) mod show;
 pub(in crate::exec) mod snapshots;
 
-use crate::catalog::cluster::Repository;
-use crate::catalog::job::{BackupJob, JobError};
-use crate::error::{Error, ErrorKind, Result};
+pub use coffer_fe_backup::submit::backup::properties;
+
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::filter::like_exactly;
 use crate::exec::privilege::need_admin;
 use crate::exec::repository;
 use crate::exec::session::Session;
-use crate::meta::command::{Command, NewBackup};
-use crate::meta::jobs::JobRef;
-use crate::meta::state::State;
-use crate::meta::view::{JobKind, RunningJob, job_in_the_way};
-use crate::sql::ast::{Backup, Cancel, RowCondition, RowFilter, RowOperator};
+use coffer_fe_backup::submit::backup::objects;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::job::{BackupJob, JobError};
+use coffer_fe_meta::command::{Command, NewBackup};
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::lookup::{JobKind, RunningJob, job_in_the_way};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{Backup, Cancel, RowCondition, RowFilter, RowOperator};
 use coffer_proto::ids::JobId;
 use coffer_repo::PackPrefix;
 use coffer_repo::layout::{check_label, timestamp_text};

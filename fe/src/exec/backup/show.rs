@@ -1,15 +1,15 @@
 //! SHOW BACKUP, and what it shares with SHOW RESTORE.
 
-use crate::catalog::job::{BackupJob, BackupState, JobError};
-use crate::catalog::table::FIRST_VERSION;
-use crate::error::{ErrorKind, Result};
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::session::Session;
-use crate::exec::text;
-use crate::job::action::Key;
-use crate::job::{JobProgress, TaskProgress};
-use crate::sql::ast::RowFilter;
+use coffer_fe_backup::action::Key;
+use coffer_fe_backup::{JobProgress, TaskProgress};
+use coffer_fe_meta::catalog::job::{BackupJob, BackupState, JobError};
+use coffer_fe_meta::catalog::table::FIRST_VERSION;
+use coffer_fe_meta::error::{ErrorKind, Result};
+use coffer_fe_schema::text;
+use coffer_fe_sql::ast::RowFilter;
 use coffer_proto::ids::BackendId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -54,7 +54,7 @@ pub(in crate::exec) fn rows(
         let database = state.database_or_current(database, session.database.as_deref())?;
         let jobs = state.backups.values().filter(|job| job.db == database.id && is_wanted(filter, &job.label));
         set.rows.extend(jobs.map(|job| row(context, job)));
-        Ok::<_, crate::error::Error>(())
+        Ok::<_, coffer_fe_meta::error::Error>(())
     })?;
     Ok(set)
 }
@@ -276,7 +276,7 @@ impl Transfer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::ast::{RowCondition, RowOperator};
+    use coffer_fe_sql::ast::{RowCondition, RowOperator};
 
     #[test]
     fn labels_that_differ_in_case_or_in_zeros_are_two() {

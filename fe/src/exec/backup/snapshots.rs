@@ -1,11 +1,11 @@
 //! SHOW SNAPSHOT: what a repository holds.
 
 use super::directory::Directory;
-use crate::catalog::cluster as catalog;
-use crate::error::{Error, ErrorKind, Result};
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::repository;
+use coffer_fe_meta::catalog::cluster as catalog;
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_repo::{Content, Inspected, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, ViewSummary};
 use serde::Serialize;
 use std::collections::BTreeMap;

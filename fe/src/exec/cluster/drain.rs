@@ -1,9 +1,9 @@
 //! DECOMMISSION BACKEND: refused at once when the others cannot take what is there. Pure.
 
-use crate::error::{Error, Result};
-use crate::meta::command::{Command, DrainChange};
-use crate::meta::drain::Lot;
-use crate::meta::state::State;
+use coffer_fe_meta::command::{Command, DrainChange};
+use coffer_fe_meta::decommission::Lot;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::BackendId;
 
 /// Mark these backends, if the living others are enough for what is on them.
@@ -53,7 +53,7 @@ fn name_of(state: &State, lot: &Lot<'_>) -> (String, &'static str) {
 mod tests {
     use super::*;
     use crate::exec::sample;
-    use crate::meta::apply::apply;
+    use coffer_fe_meta::apply::apply;
 
     #[test]
     fn what_the_others_cannot_take_is_named() {
@@ -81,7 +81,7 @@ mod tests {
     fn what_is_in_the_recycle_bin_counts() {
         let mut state = sample::state();
         let db = state.find_database("db").unwrap().id;
-        let recycle = crate::meta::definition::Definition::RecycleDatabase { db, now_ms: 1 };
+        let recycle = coffer_fe_meta::definition::Definition::RecycleDatabase { db, now_ms: 1 };
         apply(&mut state, &Command::Define(recycle));
         let error = decommission(&state, vec![BackendId(10_002)], |_| true).unwrap_err();
         assert!(error.message().contains("partition 'p1' in the recycle bin has 2 replicas"), "{error}");

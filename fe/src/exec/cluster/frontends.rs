@@ -1,16 +1,16 @@
 //! ALTER SYSTEM ADD and DROP of frontends.
 //!
-//! Both write the catalog; Raft's members follow it ([`crate::raft::membership`]), also under the next leader when this one
+//! Both write the catalog; Raft's members follow it ([`coffer_fe_raft::membership`]), also under the next leader when this one
 //! dies in between.
 
-use crate::error::{Error, Result};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::names::host_and_port;
-use crate::limits;
-use crate::meta::command::Command;
-use crate::meta::state::State;
-use crate::raft::{NodeId, membership};
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::{NodeId, membership};
 use coffer_stdx::time::now_ms;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -75,7 +75,7 @@ async fn alive(context: &Context, ids: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::apply::apply;
+    use coffer_fe_meta::apply::apply;
 
     #[test]
     fn frontends_are_found_by_address_and_role() {

@@ -3,9 +3,9 @@
 //! What a kill -9 in the middle leaves in a trash goes later, or when it is asked for again.
 
 use super::find_backends;
-use crate::error::{Error, Result};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
+use coffer_fe_meta::error::{Error, Result};
 use coffer_proto::ids::BackendId;
 use coffer_proto::v1;
 use coffer_proto::v1::task::Work;

@@ -3,11 +3,12 @@
 //! No file is written again: a column remembers its past (`coffer_table::past`), and backends read files of any age under the
 //! columns that the table has now. What would need the rows in another order, or in other tablets, is refused.
 
-use super::{columns, indexes, model};
-use crate::catalog::table::Table;
-use crate::error::{self, Error, Result, number};
-use crate::limits;
-use crate::sql::ast::{ColumnChange, Index, Place, Properties};
+use super::{columns, model};
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::error::{self, Error, Result, number};
+use coffer_fe_meta::limits;
+use coffer_fe_schema::indexes;
+use coffer_fe_sql::ast::{ColumnChange, Index, Place, Properties};
 use coffer_table::{Aggregate, Column, ColumnType, Model, Schema};
 
 /// The columns after some changes, and the properties that change with them. `now_us`: what CURRENT_TIMESTAMP is for rows that
@@ -250,15 +251,15 @@ pub(super) fn without_index(table: &Table, name: &str) -> Option<Properties> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exec::ddl::properties::BLOOM_FILTER_COLUMNS;
     use crate::exec::sample;
-    use crate::sql::ast::{Statement, TableChange, TableStatement};
+    use coffer_fe_schema::properties::BLOOM_FILTER_COLUMNS;
+    use coffer_fe_sql::ast::{Statement, TableChange, TableStatement};
 
     fn table(create: &str) -> Table {
-        let Statement::Table(TableStatement::CreateTable(create)) = crate::sql::parse(create).unwrap() else {
+        let Statement::Table(TableStatement::CreateTable(create)) = coffer_fe_sql::parse(create).unwrap() else {
             panic!("{create}")
         };
-        let plan = super::super::Plan::new(&create, 1).unwrap();
+        let plan = crate::exec::ddl::Plan::new(&create, 1).unwrap();
         let state = sample::state();
         let mut table = state.databases.values().next().unwrap().table("t").unwrap().clone();
         (table.schema, table.properties) = (plan.schema, plan.properties);
@@ -267,7 +268,7 @@ mod tests {
     }
 
     fn alter(table: &Table, sql: &str) -> Result<Table> {
-        let parsed = crate::sql::parse(&format!("ALTER TABLE t {sql}"))?;
+        let parsed = coffer_fe_sql::parse(&format!("ALTER TABLE t {sql}"))?;
         let Statement::Table(TableStatement::AlterTable { change: TableChange::Columns(changes), .. }) = parsed else {
             panic!("{sql}")
         };
@@ -411,7 +412,7 @@ mod tests {
             assert!(error.message().contains(text), "{sql}: {error}");
         }
         for sql in ["CREATE TABLE t (k INT, v INT KEY) UNIQUE KEY (k)", "CREATE TABLE t (v INT KEY)"] {
-            assert!(crate::sql::parse(sql).unwrap_err().message().contains("KEY of column 'v'"), "{sql}");
+            assert!(coffer_fe_sql::parse(sql).unwrap_err().message().contains("KEY of column 'v'"), "{sql}");
         }
     }
 }

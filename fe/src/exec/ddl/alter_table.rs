@@ -4,19 +4,22 @@
 //! may have changed meanwhile. A crash before the command is in the log leaves nothing.
 
 use super::alter::{changed, with_index, without_index};
-use super::{COLOCATE_WITH, chosen_partitions, colocate, noted, partition, properties, settled, table_not_view};
-use crate::catalog::database::Database;
-use crate::catalog::table::Table;
-use crate::error::{self, Error, Result};
+use super::{chosen_partitions, noted, partition, settled, table_not_view};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::dynamic;
 use crate::exec::session::Session;
-use crate::limits;
-use crate::meta::command::Command;
-use crate::meta::definition::{Definition, TableChange as Changing};
-use crate::meta::state::State;
-use crate::sql::ast::{ObjectName, Properties, TableChange};
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::definition::{Definition, TableChange as Changing};
+use coffer_fe_meta::error::{self, Error, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::dynamic::spec;
+use coffer_fe_schema::properties::COLOCATE_WITH;
+use coffer_fe_schema::{colocate, properties};
+use coffer_fe_sql::ast::{ObjectName, Properties, TableChange};
 use coffer_stdx::time::now_ms;
 
 /// ALTER TABLE other than SET.
@@ -133,7 +136,7 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
     properties::fit(properties, &table.schema)?;
     if properties.keys().any(|key| key.starts_with("dynamic_partition.")) {
         let known = table.properties.keys().any(|key| key.starts_with("dynamic_partition."));
-        let spec = dynamic::spec::read(&merged).map_err(|error| match known {
+        let spec = spec::read(&merged).map_err(|error| match known {
             true => error,
             false => Error::invalid(format!(
                 "Table {} is not a dynamic partition table. Use command `HELP ALTER TABLE` to see how to change a normal \
@@ -143,7 +146,7 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
             )),
         })?;
         if let Some(spec) = spec {
-            dynamic::spec::fits(&spec, table.partitioning.list, &table.partition_kinds())?;
+            spec::fits(&spec, table.partitioning.list, &table.partition_kinds())?;
         }
         dynamic::check_number(&merged, most)?;
         if let Some(like) = colocate::group_of(table).and(table.new_buckets().zip(table.new_replicas())) {

@@ -1,9 +1,9 @@
 //! Columns and keys of CREATE TABLE. Pure.
 
 use super::model;
-use crate::error::{Error, Result, number};
-use crate::limits;
-use crate::sql::ast::CreateTable;
+use coffer_fe_meta::error::{Error, Result, number};
+use coffer_fe_meta::limits;
+use coffer_fe_sql::ast::CreateTable;
 use coffer_table::value::read_value;
 use coffer_table::{Column, ColumnType, Model, Schema};
 

@@ -1,18 +1,19 @@
 //! CREATE, ALTER and DROP DATABASE.
 
-use super::{noted, properties, settled, wait_briefly};
-use crate::catalog::job::JobError;
-use crate::error::{self, Error, ErrorKind, Result, number};
+use super::{noted, settled, wait_briefly};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::names;
 use crate::exec::session::Session;
-use crate::meta::command::Command;
-use crate::meta::definition::Definition;
-use crate::meta::state::State;
-use crate::meta::view::JobKind;
-use crate::raft::ahead;
-use crate::sql::ast::Properties;
+use coffer_fe_meta::catalog::job::JobError;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::definition::Definition;
+use coffer_fe_meta::error::{self, Error, ErrorKind, Result, number};
+use coffer_fe_meta::lookup::JobKind;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::ahead;
+use coffer_fe_schema::properties;
+use coffer_fe_sql::ast::Properties;
 use coffer_proto::ids::DbId;
 use coffer_stdx::time::now_ms;
 
@@ -115,7 +116,7 @@ pub(in crate::exec) async fn rename_database(
     // A database in the recycle bin that had the same name means itself.
     let means_it =
         |db: DbId| state.databases.contains_key(&db) || state.bin.get(&db.0).is_none_or(|one| one.what.name() != name);
-    let views = Some(crate::query::new_view_texts(&state, (name, to), means_it));
+    let views = Some(coffer_fe_query::new_view_texts(&state, (name, to), means_it));
     context.meta.propose(Command::Define(Definition::RenameDatabase { db, name: to.to_owned(), views })).await?;
     if session.database.as_deref() == Some(name) {
         session.database = Some(to.to_owned());

@@ -5,39 +5,40 @@
 
 mod alter;
 mod alter_table;
-pub(crate) mod colocate;
 mod columns;
 mod database;
-mod indexes;
-mod inert;
 mod model;
 mod partition;
-mod properties;
 mod ranges;
 #[cfg(test)]
 pub(crate) mod sample;
 
 pub(in crate::exec) use alter_table::alter_table;
 pub use alter_table::alter_table_set;
+pub use coffer_fe_schema::properties::{
+    AUTO_BUCKET, COLOCATE_WITH, REPLICATION_ALLOCATION, REPLICATION_NUM, show_allocation,
+};
 pub use database::{create_database, drop_database};
 pub(in crate::exec) use database::{rename_database, set_database};
-pub(in crate::exec) use indexes::{index_definitions, read as read_indexes};
 pub(in crate::exec) use partition::place;
-pub use properties::{AUTO_BUCKET, COLOCATE_WITH, REPLICATION_ALLOCATION, REPLICATION_NUM, show_allocation};
 
-use crate::catalog::database::Database;
-use crate::catalog::table::{Partitioning, Table};
-use crate::error::{self, Error, Result, number};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::dynamic;
-use crate::exec::placement::{Candidate, Places, too_few};
 use crate::exec::session::Session;
-use crate::limits;
-use crate::meta::command::{Command, NewPartition, NewTable, Placement};
-use crate::meta::definition::Definition;
-use crate::meta::state::State;
-use crate::sql::ast::{CreateTable, ObjectName, Properties};
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::table::{Partitioning, Table};
+use coffer_fe_meta::command::{Command, NewPartition, NewTable, Placement};
+use coffer_fe_meta::definition::Definition;
+use coffer_fe_meta::error::{self, Error, Result, number};
+use coffer_fe_meta::limits;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::colocate;
+use coffer_fe_schema::dynamic::spec;
+use coffer_fe_schema::indexes;
+use coffer_fe_schema::placement::{Candidate, Places, too_few};
+use coffer_fe_schema::properties;
+use coffer_fe_sql::ast::{CreateTable, ObjectName, Properties};
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use coffer_stdx::time::now_ms;
 use coffer_table::{KeyRange, Schema};
@@ -175,7 +176,7 @@ impl Plan {
                     columns.iter().filter_map(|name| Some(schema.columns[schema.index_of(name)?].kind)).collect();
                 let mut ranges = ranges::ranges(by, &kinds)?;
                 own.read(by, &ranges)?;
-                if let Some(spec) = dynamic::spec::read(&checked.kept)? {
+                if let Some(spec) = spec::read(&checked.kept)? {
                     own.ahead(&spec, by.list, &kinds, &mut ranges)?;
                 }
                 (columns, ranges.into_iter().map(|(name, range)| (name, Some(range))).collect())
@@ -241,7 +242,7 @@ struct Own {
 }
 
 impl Own {
-    fn read(&mut self, by: &crate::sql::ast::PartitionBy, ranges: &[(String, KeyRange)]) -> Result<()> {
+    fn read(&mut self, by: &coffer_fe_sql::ast::PartitionBy, ranges: &[(String, KeyRange)]) -> Result<()> {
         for def in by.partitions.iter().filter(|def| !def.properties.is_empty()) {
             let Some(replicas) = properties::for_partition(&def.properties)? else { continue };
             // Those of FROM ... TO ... have names of their own; the properties are for all of them.
@@ -255,12 +256,12 @@ impl Own {
     /// The partitions that the scheduler would make at once.
     fn ahead(
         &mut self,
-        spec: &dynamic::spec::Spec,
+        spec: &spec::Spec,
         list: bool,
         kinds: &[coffer_table::ColumnType],
         ranges: &mut Vec<(String, KeyRange)>,
     ) -> Result<()> {
-        dynamic::spec::fits(spec, list, kinds)?;
+        spec::fits(spec, list, kinds)?;
         let Some(kind) = kinds.first() else { return Ok(()) };
         let made = dynamic::first_partitions(spec, *kind, ranges)?;
         for (name, _) in &made {
@@ -409,7 +410,7 @@ pub async fn truncate_table(
 pub(crate) fn chosen_partitions<'a>(
     table: &'a Table,
     names: &[String],
-) -> Result<Vec<&'a crate::catalog::table::Partition>> {
+) -> Result<Vec<&'a coffer_fe_meta::catalog::table::Partition>> {
     if names.is_empty() {
         return Ok(table.partitions.values().collect());
     }
@@ -515,13 +516,13 @@ mod tests {
         }
         let indexed = plan(|t| t.indexes = indexes_of("i", "f")).unwrap();
         assert!(indexed.note.unwrap().contains("indexes"));
-        assert_eq!(index_definitions(&indexed.properties).0, ["INDEX `i` (`f`)"]);
+        assert_eq!(indexes::index_definitions(&indexed.properties).0, ["INDEX `i` (`f`)"]);
         assert!(plan(|t| t.indexes = indexes_of("i", "x")).is_err());
     }
 
-    fn indexes_of(name: &str, column: &str) -> Vec<crate::sql::ast::Index> {
+    fn indexes_of(name: &str, column: &str) -> Vec<coffer_fe_sql::ast::Index> {
         let (name, columns) = (name.to_owned(), vec![column.to_owned()]);
-        vec![crate::sql::ast::Index {
+        vec![coffer_fe_sql::ast::Index {
             name,
             columns,
             kind: None,

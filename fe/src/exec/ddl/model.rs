@@ -1,6 +1,6 @@
 //! What a key model asks of the columns of CREATE TABLE. Pure.
 
-use crate::error::{Error, Result};
+use coffer_fe_meta::error::{Error, Result};
 use coffer_table::{Aggregate, Column, Model, Schema};
 
 /// Value columns of AGGREGATE KEY tables have an aggregation that their type takes, all others have none.
@@ -56,14 +56,16 @@ pub(super) fn check_placement(schema: &Schema, partition: &[String], bucket: &[S
 
 #[cfg(test)]
 mod tests {
-    use crate::error::Result;
     use crate::exec::ddl::Plan;
-    use crate::sql::ast::{Statement, TableStatement};
+    use coffer_fe_meta::error::Result;
+    use coffer_fe_sql::ast::{Statement, TableStatement};
     use coffer_table::{Aggregate, Model, Schema};
 
     fn schema(columns: &str, rest: &str) -> Result<Schema> {
         let text = format!("CREATE TABLE t ({columns}) {rest}");
-        let Statement::Table(TableStatement::CreateTable(create)) = crate::sql::parse(&text)? else { panic!("{text}") };
+        let Statement::Table(TableStatement::CreateTable(create)) = coffer_fe_sql::parse(&text)? else {
+            panic!("{text}")
+        };
         Plan::new(&create, 1).map(|plan| plan.schema)
     }
 

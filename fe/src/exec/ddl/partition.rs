@@ -1,20 +1,20 @@
 //! Partitions of an existing table: add, drop, rename, and place their replicas.
 
-use super::colocate;
-use super::properties;
 use super::ranges;
 use super::{living, noted};
-use crate::catalog::database::Database;
-use crate::catalog::table::Table;
-use crate::error::{Error, Result, number};
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
-use crate::exec::placement::{Places, too_few};
-use crate::limits;
-use crate::meta::command::{Command, NewPartition};
-use crate::meta::definition::Definition;
-use crate::meta::state::State;
-use crate::sql::ast::AddPartitions;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::command::{Command, NewPartition};
+use coffer_fe_meta::definition::Definition;
+use coffer_fe_meta::error::{Error, Result, number};
+use coffer_fe_meta::limits;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::colocate;
+use coffer_fe_schema::placement::{Places, too_few};
+use coffer_fe_schema::properties;
+use coffer_fe_sql::ast::AddPartitions;
 use coffer_proto::ids::DbId;
 use coffer_stdx::time::now_ms;
 use coffer_table::KeyRange;

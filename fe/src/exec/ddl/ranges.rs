@@ -1,9 +1,9 @@
 //! PARTITION BY and ADD PARTITION: from the text of the statement to key ranges or lists that do not overlap. Pure.
 
-use crate::error::{self, Error, Result};
-use crate::exec::periods;
-use crate::limits;
-use crate::sql::ast::{BoundText, PartitionBy, PartitionDef, PartitionValues};
+use coffer_fe_meta::error::{self, Error, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_schema::periods;
+use coffer_fe_sql::ast::{BoundText, PartitionBy, PartitionDef, PartitionValues};
 use coffer_table::list::is_list_key;
 use coffer_table::{Bound, ColumnType, KeyRange, ListValue, Scalar, Schema};
 
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
     use crate::exec::ddl::sample::{between, column, less_than, partition_by};
 
-    fn shown(partitions: Vec<crate::sql::ast::PartitionDef>, kinds: &[ColumnType]) -> Result<Vec<String>> {
+    fn shown(partitions: Vec<coffer_fe_sql::ast::PartitionDef>, kinds: &[ColumnType]) -> Result<Vec<String>> {
         let ranges = ranges(&partition_by(&["x"], partitions), kinds)?;
         Ok(ranges.into_iter().map(|(name, range)| format!("{name} {}", range.format(kinds))).collect())
     }

@@ -1,6 +1,6 @@
 //! Statements for tests.
 
-use crate::sql::ast::{BoundText, CreateTable, ObjectName, PartitionBy, PartitionDef, PartitionValues, Properties};
+use coffer_fe_sql::ast::{BoundText, CreateTable, ObjectName, PartitionBy, PartitionDef, PartitionValues, Properties};
 use coffer_table::{Column, ColumnType};
 
 /// A nullable column.

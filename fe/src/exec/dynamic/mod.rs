@@ -4,20 +4,19 @@
 //! its partitions and that moment ([`plan`]); the leader does it ([`scheduler`]), partition by partition through the log. A
 //! crash in between leaves some of them done; the next look does the rest. Dropped partitions go to the recycle bin.
 
-pub(crate) mod plan;
-pub(crate) mod reserve;
 pub(crate) mod scheduler;
-pub(crate) mod spec;
 
-pub(crate) use spec::{is_on, is_wanted};
+pub(crate) use coffer_fe_schema::dynamic::spec::{is_on, is_wanted};
 
-use crate::catalog::table::Partition;
-use crate::error::{Error, Result};
-use crate::limits;
+use coffer_fe_meta::catalog::table::Partition;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_schema::dynamic::plan;
+use coffer_fe_schema::dynamic::spec;
+use coffer_fe_schema::dynamic::spec::Spec;
 use coffer_proto::ids::{PartitionId, TableId};
 use coffer_stdx::time::now_ms;
 use coffer_table::{ColumnType, KeyRange};
-use spec::Spec;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -4,15 +4,15 @@
 //! `dynamic_partition_check_interval_seconds`. Nothing here is durable: a new leader looks at all of them. Each change is a
 //! command of its own and checked again by `apply`, so that losing the leadership in between does no harm.
 
-use super::plan::{self, Plan};
-use super::spec::{self, Spec};
-use crate::catalog::table::Table;
-use crate::error::Result;
 use crate::exec::context::Context;
 use crate::exec::ddl;
-use crate::meta::command::Command;
-use crate::meta::definition::Definition;
-use crate::meta::state::State;
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::definition::Definition;
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::dynamic::plan::{self, Plan};
+use coffer_fe_schema::dynamic::spec::{self, Spec};
 use coffer_proto::ids::{DbId, TableId};
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;

@@ -6,9 +6,6 @@
 //! A value that does not fit, a text that is too
 //! long and a NULL where none is allowed are errors that name column, value and row.
 
-use crate::error::{Error, Result};
-use crate::query::convert::{MAX_FRACTION, has_date, to_number, to_text};
-use crate::query::encode;
 use arrow::array::{
     Array, ArrayRef, AsArray, Date32Array, Float64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
     UInt32Array, new_null_array,
@@ -17,6 +14,9 @@ use arrow::compute::{CastOptions, cast_with_options, take};
 use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Float32Type, Float64Type, TimeUnit, TimestampMicrosecondType,
 };
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_query::convert::{MAX_FRACTION, has_date, to_number, to_text};
+use coffer_fe_query::encode;
 use coffer_mysql::Value;
 use coffer_stdx::time::now_ms;
 use coffer_table::calendar::{DAY_US, FIRST_DAY, LAST_DAY};

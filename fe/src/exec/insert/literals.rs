@@ -5,10 +5,10 @@
 //! stands for the default of its column.
 
 use super::convert::null_refused;
-use crate::error::{Error, Result};
-use crate::query::filled;
-use crate::sql::grammar::Grammar;
 use arrow::array::RecordBatch;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_query::filled;
+use coffer_fe_sql::grammar::Grammar;
 use coffer_table::text::parse_decimal;
 use coffer_table::{BatchBuilder, ColumnType, Schema};
 use sqlparser::ast::{Expr, Query, SetExpr, Statement, UnaryOperator, Value, VisitMut, VisitorMut};

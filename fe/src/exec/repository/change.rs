@@ -9,14 +9,14 @@
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, removal, translated};
 use super::{folder, overlap, store, target, within};
-use crate::catalog::cluster::{Access, Repository};
-use crate::error::{Context as _, Error, Result};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
-use crate::meta::command::{AlteredRepository, Command, NewRepository};
-use crate::meta::jobs::JobRef;
-use crate::meta::state::State;
-use crate::sql::ast::{CreateRepository, Properties, RepositoryAccess};
+use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::command::{AlteredRepository, Command, NewRepository};
+use coffer_fe_meta::error::{Context as _, Error, Result};
+use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{CreateRepository, Properties, RepositoryAccess};
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::Opened;
 use coffer_stdx::time::now_ms;
@@ -295,9 +295,9 @@ fn left(state: &State, repository: RepositoryId) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::repository;
     use super::*;
-    use crate::catalog::rate::RateLimits;
+    use crate::exec::repository::sample::repository;
+    use coffer_fe_meta::catalog::rate::RateLimits;
     use futures::TryStreamExt as _;
 
     fn create(access: RepositoryAccess, location: &str, pairs: &[(&str, &str)]) -> CreateRepository {

@@ -5,9 +5,9 @@
 
 use super::properties::REMOTE_NAME;
 use super::{overlap, store};
-use crate::catalog::cluster::Repository;
-use crate::error::{Error, Result};
 use crate::exec::context::Context;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::error::{Error, Result};
 use coffer_store::Store;
 use futures::future::join_all;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -76,9 +76,9 @@ fn choose(name: &str, found: &[String], mapped: &[Repository]) -> Result<String>
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::repository;
     use super::*;
-    use crate::catalog::cluster::Access;
+    use crate::exec::repository::sample::repository;
+    use coffer_fe_meta::catalog::cluster::Access;
 
     fn chosen(found: &[&str], mapped: &[&str]) -> Result<String> {
         let known = |folder: &&str| Repository {

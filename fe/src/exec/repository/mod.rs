@@ -18,9 +18,9 @@ pub use change::{alter, create, drop};
 pub(in crate::exec) use overlap::is_same;
 pub use show::{show, show_create};
 
-use crate::catalog::cluster::{Access, Repository};
-use crate::error::{Context as _, Error, Result};
 use crate::exec::context::Context;
+use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_stdx::retry;
 use coffer_store::{LocalAccess, Store};
 use std::sync::Arc;
@@ -73,9 +73,12 @@ pub async fn within_more<T>(what: &str, more: Duration, work: impl Future<Output
             limit.as_secs()
         ))
     };
-    let outcome = retry::within(limit, late, work).await;
-    // What a storage denies is not a privilege of this cluster that the user lacks.
-    outcome.map_err(|error| if error.number() == 0 { error.numbered(COMMON_ERROR) } else { error })
+    retry::within(limit, late, work).await.map_err(numbered)
+}
+
+/// Gives a storage error the generic number, so that a denied request is not reported as a missing privilege.
+pub(in crate::exec) fn numbered(error: Error) -> Error {
+    if error.number() == 0 { error.numbered(COMMON_ERROR) } else { error }
 }
 
 /// A repository as errors name it: `repository r (s3://b/p at http://host:9000 through broker b)`.
@@ -93,7 +96,7 @@ fn target(repository: &Repository) -> String {
 mod tests {
     use super::sample::repository;
     use super::*;
-    use crate::error::ErrorKind;
+    use coffer_fe_meta::error::ErrorKind;
 
     #[test]
     fn errors_name_location_endpoint_and_broker() {

@@ -5,8 +5,8 @@
 //! to no job uses.
 
 use super::properties::DELETE_IF_EXISTS;
-use crate::catalog::cluster::Repository;
-use crate::error::{Error, Result};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::error::{Error, Result};
 use coffer_repo::layout::Layout;
 
 /// Refuse to remove the folder of `wanted` while one of `known` lies in it, or it in one of them.
@@ -40,10 +40,10 @@ fn folder(repository: &Repository) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::repository;
     use super::*;
-    use crate::catalog::cluster::Access;
-    use crate::error::ErrorKind;
+    use crate::exec::repository::sample::repository;
+    use coffer_fe_meta::catalog::cluster::Access;
+    use coffer_fe_meta::error::ErrorKind;
 
     fn at(location: &str, remote_name: &str) -> Repository {
         Repository { remote_name: remote_name.to_owned(), ..repository(Access::S3, location, &[]) }

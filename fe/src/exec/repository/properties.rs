@@ -1,9 +1,9 @@
 //! Properties of repositories and brokers that are ours and not a storage's, and names that brokers of the classic system have
 //! for a storage's. Pure.
 
-use crate::catalog::rate::{RateChange, RateLimits};
-use crate::error::{Error, Result};
-use crate::sql::ast::Properties;
+use coffer_fe_meta::catalog::rate::{RateChange, RateLimits};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_sql::ast::Properties;
 
 /// Both directions.
 const BOTH: &str = "max_bytes_per_second";

@@ -1,6 +1,6 @@
 //! A repository for the tests beside it.
 
-use crate::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_proto::ids::RepositoryId;
 
 pub(super) fn repository(access: Access, location: &str, pairs: &[(&str, &str)]) -> Repository {

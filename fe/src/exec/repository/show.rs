@@ -1,13 +1,13 @@
 //! SHOW REPOSITORIES and SHOW CREATE REPOSITORY. Secrets are masked.
 
 use super::properties::{REMOTE_NAME, written};
-use crate::catalog::cluster::{Access, Repository};
-use crate::error::{self, Result};
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::privilege::need_admin;
 use crate::exec::session::Session;
-use crate::exec::text;
+use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::error::{self, Result};
+use coffer_fe_schema::text;
 use coffer_stdx::secret::masked;
 
 const COLUMNS: [&str; 11] = [
@@ -107,9 +107,9 @@ fn statement(repository: &Repository) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample::repository;
     use super::*;
-    use crate::catalog::rate::RateLimits;
+    use crate::exec::repository::sample::repository;
+    use coffer_fe_meta::catalog::rate::RateLimits;
     use std::collections::BTreeMap;
 
     #[test]

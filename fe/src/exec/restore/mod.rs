@@ -3,37 +3,35 @@
 //! Info and meta of the snapshot are read and everything that can be refused is refused before that: objects that the
 //! snapshot does not have, a table here that differs, too few backends, too little space.
 
-mod compare;
-mod notes;
-mod plan;
-mod properties;
-#[cfg(test)]
-pub(crate) mod sample;
-mod select;
 pub(in crate::exec) mod show;
-mod sizes;
 
-use crate::catalog::cluster::Repository;
-use crate::catalog::database::Database;
-use crate::catalog::job::{JobError, RestoreOptions, RestoreTarget, RestoreView};
-use crate::catalog::table::Table;
-use crate::error::{Error, ErrorKind, Result};
 use crate::exec::answer::Answer;
 use crate::exec::backup::{KEEP_ON_LOCAL, accepted, cancel_job, snapshots};
 use crate::exec::context::Context;
-use crate::exec::ddl::{REPLICATION_NUM, living};
+use crate::exec::ddl::living;
 use crate::exec::privilege::need_admin;
 use crate::exec::repository;
 use crate::exec::session::Session;
-use crate::meta::command::{Command, NewRestore, Outcome};
-use crate::meta::state::State;
-use crate::meta::view::{JobKind, job_in_the_way};
-use crate::sql::ast::{Cancel, Restore, RowFilter};
+use coffer_fe_backup::submit::restore::plan;
+use coffer_fe_backup::submit::restore::properties;
+use coffer_fe_backup::submit::restore::properties::Options;
+use coffer_fe_backup::submit::restore::select;
+use coffer_fe_backup::submit::restore::select::{Selected, SelectedView};
+use coffer_fe_backup::submit::restore::sizes;
+use coffer_fe_backup::submit::restore::warnings;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::job::{JobError, RestoreOptions, RestoreTarget, RestoreView};
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::command::{Command, NewRestore, Outcome};
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::lookup::{JobKind, job_in_the_way};
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::properties::REPLICATION_NUM;
+use coffer_fe_sql::ast::{Cancel, Restore, RowFilter};
 use coffer_proto::ids::{DbId, JobId};
 use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta, SnapshotStatus, ViewSummary};
 use coffer_stdx::time::now_ms;
-use properties::Options;
-use select::{Selected, SelectedView};
 use std::collections::BTreeMap;
 
 /// Most restores have ended after a day. What a table with dynamic partitions would drop by then is kept.
@@ -70,14 +68,15 @@ pub async fn restore(context: &Context, session: &Session, statement: Restore) -
         .collect();
     let chosen = |name: &str| selected_views.iter().any(|one| one.view.name == name);
     let shown_views: Vec<&ViewSummary> = info.views.iter().filter(|view| chosen(&view.name)).collect();
-    let sizes = sizes::read(&open, &info, &selected).await?;
+    let sizes =
+        sizes::read(&open, &info, &selected, repository::REPOSITORY_WITHIN).await.map_err(repository::numbered)?;
     let Planned { targets, views, after } = context.meta.view(|state| {
         planned(context, state, (db, &info.database), (&selected, &selected_views), &options, &mut warnings)
     })?;
     let (all, shares) = match sizes {
         Some(sizes) => {
             let shares = sizes::shares(&targets, &sizes);
-            sizes::check_room(context, &shares)?;
+            sizes::check_room(&context.backends, &shares)?;
             (sizes::sum(&shares), shares)
         }
         None => (sizes::estimate(&targets, &info.totals), BTreeMap::new()),
@@ -139,14 +138,14 @@ fn planned(
         ..RestoreOptions::default()
     };
     let mut targets = plan::targets(selected.to_vec(), database, options, &mut living(context, state))?;
-    warnings.extend(notes::about(selected, &targets, database, options));
+    warnings.extend(warnings::about(selected, &targets, database, options));
     let now = now_ms();
     let ends = now.saturating_add(options.timeout_s.saturating_mul(1_000).min(USUALLY_ENDS_WITHIN_MS));
-    after.reserves = notes::reserve_periods(&mut targets, database, &[now, ends], warnings);
+    after.reserves = warnings::reserve_periods(&mut targets, database, &[now, ends], warnings);
     let views = plan::views(selected_views.to_vec(), (from, database), options.overwrite)?;
     if options.clean_tables {
-        after.drop_tables = notes::dropped_tables(database, &targets);
-        after.drop_views = notes::dropped_views(database, &views);
+        after.drop_tables = warnings::dropped_tables(database, &targets);
+        after.drop_views = warnings::dropped_views(database, &views);
         let names = after.drop_views.iter().filter_map(|view| database.views.get(view));
         warnings.extend(names.map(|view| format!("clean_tables: view '{}' will be dropped", view.name)));
     }
@@ -170,7 +169,7 @@ fn about_views(
     };
     let tables = tables.iter().map(|one| (one.table.name.as_str(), one.name.as_str()));
     let brought = tables.chain(selected.iter().map(|one| (one.view.name.as_str(), one.name.as_str())));
-    notes::about_views(views, brought.collect(), &database.name, &stays)
+    warnings::about_views(views, brought.collect(), &database.name, &stays)
 }
 
 /// DROP SNAPSHOT may have looked for jobs just before this one was recorded; from then on it sees it. Cancels the job when the

@@ -1,16 +1,16 @@
 //! SHOW [BRIEF] RESTORE.
 
-use crate::catalog::job::{RestoreJob, RestoreState};
-use crate::error::{Error, Result};
 use crate::exec::answer::RowSet;
 use crate::exec::backup::show::{Cells, Transfer, is_wanted, status, time};
 use crate::exec::context::Context;
-use crate::exec::ddl::{REPLICATION_NUM, show_allocation};
 use crate::exec::session::Session;
-use crate::job::JobProgress;
-use crate::job::action::Key;
-use crate::job::restore::parts;
-use crate::sql::ast::RowFilter;
+use coffer_fe_backup::JobProgress;
+use coffer_fe_backup::action::Key;
+use coffer_fe_backup::restore::parts;
+use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_schema::properties::{REPLICATION_NUM, show_allocation};
+use coffer_fe_sql::ast::RowFilter;
 use coffer_proto::ids::BackendId;
 
 const COLUMNS: [&str; 28] = [

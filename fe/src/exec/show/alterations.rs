@@ -1,13 +1,13 @@
 //! SHOW INDEX and SHOW ALTER TABLE COLUMN: what ALTER TABLE made, which is done when the statement returns.
 
-use crate::catalog::table::Table;
-use crate::error::Result;
 use crate::exec::answer::RowSet;
-use crate::exec::ddl::read_indexes;
 use crate::exec::filter;
-use crate::exec::text::{quoted, time};
-use crate::meta::state::State;
-use crate::sql::ast::{ObjectName, RowFilter};
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::indexes::read as read_indexes;
+use coffer_fe_schema::text::{quoted, time};
+use coffer_fe_sql::ast::{ObjectName, RowFilter};
 
 const INDEX_COLUMNS: [&str; 13] = [
     "Table",
@@ -42,7 +42,7 @@ pub(in crate::exec) fn indexes(
 }
 
 fn index_rows(table: &Table) -> Vec<[String; 13]> {
-    let row = |(_, index): (String, crate::sql::ast::Index)| {
+    let row = |(_, index): (String, coffer_fe_sql::ast::Index)| {
         let pairs = index.properties.iter().map(|(key, value)| format!("{} = {}", quoted(key), quoted(value)));
         let pairs: Vec<String> = pairs.collect();
         let none = String::new;

@@ -1,12 +1,13 @@
 //! SHOW DYNAMIC PARTITION TABLES: what tables want, and what came of it.
 
-use crate::catalog::table::Table;
-use crate::error::Result;
 use crate::exec::answer::RowSet;
-use crate::exec::ddl::show_allocation;
-use crate::exec::dynamic::{Dynamics, spec};
-use crate::exec::text::{NONE, time};
-use crate::meta::state::State;
+use crate::exec::dynamic::Dynamics;
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::dynamic::spec;
+use coffer_fe_schema::properties::show_allocation;
+use coffer_fe_schema::text::{NONE, time};
 
 /// The rows.
 pub(in crate::exec) fn show(

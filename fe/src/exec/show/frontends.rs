@@ -1,11 +1,11 @@
 //! SHOW FRONTENDS: every frontend of the catalog, asked by the one that shows them.
 
-use crate::catalog::cluster::Frontend;
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
-use crate::exec::text::{NONE, time};
-use crate::limits;
-use crate::raft::membership;
+use coffer_fe_meta::catalog::cluster::Frontend;
+use coffer_fe_meta::limits;
+use coffer_fe_raft::membership;
+use coffer_fe_schema::text::{NONE, time};
 use coffer_proto::v1::FrontendStatus;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};

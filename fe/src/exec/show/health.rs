@@ -4,11 +4,11 @@
 //! (its backend is dead or was dropped, it is missing, damaged or still to be made) is under-replicated until the leader has made another one
 //! whole; one without a whole replica cannot be read and is not recovered by itself.
 
-use crate::backends::{Backends, Replica};
-use crate::catalog::database::Database;
-use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use crate::exec::answer::RowSet;
-use crate::meta::state::State;
+use coffer_fe_cluster::backends::{Backends, Replica};
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::BTreeSet;
 

@@ -1,13 +1,13 @@
 //! `/jobs` of SHOW PROC: the jobs of all databases, how many each has, and which.
 
-use crate::error::Result;
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::session::Session;
 use crate::exec::{backup, restore};
-use crate::meta::jobs::{JobKind, JobRef};
-use crate::meta::state::State;
-use crate::sql::ast::RowFilter;
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::jobs::{JobKind, JobRef};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::RowFilter;
 use coffer_proto::ids::DbId;
 
 /// What lies below `/jobs`; `None`: there is no such path.

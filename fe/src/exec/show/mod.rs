@@ -15,12 +15,12 @@ pub(super) mod transactions;
 
 pub use server::kill;
 
-use crate::error::{Error, Result};
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::session::Session;
-use crate::meta::state::State;
-use crate::sql::ast::{CreateTable, ObjectName, Statement, TableStatement};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{CreateTable, ObjectName, Statement, TableStatement};
 
 /// DESC table.
 pub fn describe(context: &Context, session: &Session, table: &ObjectName) -> Result<Answer> {
@@ -38,7 +38,7 @@ pub(in crate::exec) fn like(
 ) -> Result<CreateTable> {
     let current = session.database.as_deref();
     let text = context.meta.view(|state| state.table(like, current).map(|(_, table)| tables::statement(table)))?;
-    match crate::sql::parse(&text)? {
+    match coffer_fe_sql::parse(&text)? {
         Statement::Table(TableStatement::CreateTable(create)) => Ok(CreateTable { table, if_not_exists, ..*create }),
         _ => Err(Error::bug(format!("this makes no table: {text}"))),
     }

@@ -1,13 +1,13 @@
 //! SHOW BACKENDS and BROKER.
 
-use crate::backends::{BackendStatus, BrokerStatus};
-use crate::catalog::cluster::Backend;
-use crate::catalog::rate::RateLimits;
 use crate::exec::answer::RowSet;
 use crate::exec::cluster::drain::in_the_way;
 use crate::exec::context::Context;
-use crate::exec::text::{NONE, share, size, time};
-use crate::meta::state::State;
+use coffer_fe_cluster::backends::{BackendStatus, BrokerStatus};
+use coffer_fe_meta::catalog::cluster::Backend;
+use coffer_fe_meta::catalog::rate::RateLimits;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::text::{NONE, share, size, time};
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
 

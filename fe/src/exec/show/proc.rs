@@ -1,15 +1,15 @@
 //! SHOW PROC: the virtual directory that operators of the classic system look into.
 
 use super::health;
-use crate::backends::Backends;
-use crate::catalog::database::Database;
-use crate::catalog::table::{FIRST_VERSION, Table};
-use crate::error::{Error, Result};
 use crate::exec::answer::RowSet;
-use crate::exec::ddl::{COLOCATE_WITH, show_allocation};
-use crate::exec::text::{NONE, size};
-use crate::meta::state::State;
-use crate::sql::ast::ObjectName;
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::properties::{COLOCATE_WITH, show_allocation};
+use coffer_fe_schema::text::{NONE, size};
+use coffer_fe_sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
@@ -229,9 +229,9 @@ fn groups(state: &State) -> RowSet {
                 let at = first.schema.index_of(name)?;
                 Some(first.schema.columns[at].kind.to_string())
             });
-            let places = crate::exec::ddl::colocate::places(database, group);
+            let places = coffer_fe_schema::colocate::places(database, group);
             let stable = places
-                .is_none_or(|places| tables.iter().all(|table| crate::exec::ddl::colocate::lies_as(table, &places)));
+                .is_none_or(|places| tables.iter().all(|table| coffer_fe_schema::colocate::lies_as(table, &places)));
             set.push([
                 format!("{}.{}", database.id, first.id),
                 format!("{}_{group}", database.id),
@@ -249,8 +249,8 @@ fn groups(state: &State) -> RowSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
     use crate::exec::sample;
+    use coffer_fe_cluster::config::Config;
     use std::sync::Arc;
 
     #[test]

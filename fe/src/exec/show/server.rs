@@ -1,12 +1,12 @@
 //! SHOW VARIABLES, STATUS, WARNINGS, PROCESSLIST and what else tools ask any server.
 
-use crate::error::{ErrorKind, Result};
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::filter::chooser;
 use crate::exec::privilege;
 use crate::exec::session::Session;
 use crate::exec::variables;
+use coffer_fe_meta::error::{ErrorKind, Result};
 use coffer_stdx::time::now_ms;
 
 /// The code of a note.
@@ -104,7 +104,7 @@ pub fn kill(context: &Context, session: &Session, connection: u32, query_only: b
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error;
+    use coffer_fe_meta::error;
 
     #[test]
     fn warnings_and_errors_of_the_last_statement_are_shown() {

@@ -1,15 +1,15 @@
 //! SHOW DATA, SHOW TABLE STATUS and ADMIN SHOW REPLICA: what the catalog says, beside what backends reported last.
 
-use crate::account::Rights;
-use crate::backends::{Backends, Replica};
-use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
-use crate::error::Result;
 use crate::exec::answer::RowSet;
 use crate::exec::ddl::chosen_partitions;
 use crate::exec::filter::{self, chooser};
-use crate::exec::text::{share, size, time};
-use crate::meta::state::State;
-use crate::sql::ast::{ObjectName, RowCondition, RowFilter};
+use coffer_fe_cluster::backends::{Backends, Replica};
+use coffer_fe_meta::account::Rights;
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::text::{share, size, time};
+use coffer_fe_sql::ast::{ObjectName, RowCondition, RowFilter};
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
 
@@ -108,7 +108,7 @@ pub(in crate::exec) fn table_status(
     (given, pattern, conditions): (Option<&str>, Option<&str>, &[RowCondition]),
 ) -> Result<RowSet> {
     let mut set = RowSet::new(STATUS_COLUMNS);
-    let name = given.or(current).ok_or_else(crate::error::no_database)?;
+    let name = given.or(current).ok_or_else(coffer_fe_meta::error::no_database)?;
     if crate::exec::names::is_system_database(name) {
         return Ok(set);
     }
@@ -246,9 +246,9 @@ pub(in crate::exec) fn replica_distribution(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::account::Who;
-    use crate::config::Config;
     use crate::exec::sample;
+    use coffer_fe_cluster::config::Config;
+    use coffer_fe_meta::account::Who;
     use std::sync::Arc;
 
     #[test]

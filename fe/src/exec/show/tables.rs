@@ -1,17 +1,18 @@
 //! SHOW DATABASES, TABLES, COLUMNS, CREATE TABLE; DESC.
 
-use crate::account::Rights;
-use crate::catalog::database::Database;
-use crate::catalog::table::Table;
-use crate::error::{self, Result};
 use crate::exec::answer::RowSet;
-use crate::exec::ddl::{AUTO_BUCKET, REPLICATION_ALLOCATION, REPLICATION_NUM, index_definitions, show_allocation};
 use crate::exec::filter::{self, chooser};
 use crate::exec::names::{INFORMATION_SCHEMA, is_system_database};
-use crate::exec::text::quoted as text;
-use crate::meta::state::State;
-use crate::query::system_tables;
-use crate::sql::ast::{ObjectName, RowCondition, RowFilter};
+use coffer_fe_meta::account::Rights;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::error::{self, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_query::system_tables;
+use coffer_fe_schema::indexes::index_definitions;
+use coffer_fe_schema::properties::{AUTO_BUCKET, REPLICATION_ALLOCATION, REPLICATION_NUM, show_allocation};
+use coffer_fe_schema::text::quoted as text;
+use coffer_fe_sql::ast::{ObjectName, RowCondition, RowFilter};
 use coffer_mysql::{quote, quote_identifier};
 use coffer_table::{Bound, Column, ColumnType, KeyRange, ListValue};
 use std::fmt::Write;
@@ -253,10 +254,10 @@ mod tests {
     use super::*;
     use crate::exec::ddl::Plan;
     use crate::exec::sample;
-    use crate::sql::ast::{RowOperator, Statement, TableStatement};
+    use coffer_fe_sql::ast::{RowOperator, Statement, TableStatement};
 
-    fn root() -> crate::account::Who {
-        crate::account::Who { user: "root".to_owned(), ..Default::default() }
+    fn root() -> coffer_fe_meta::account::Who {
+        coffer_fe_meta::account::Who { user: "root".to_owned(), ..Default::default() }
     }
 
     fn name(table: &str) -> ObjectName {
@@ -351,7 +352,7 @@ mod tests {
         let tables = state.databases.values().flat_map(|database| database.tables.values());
         for table in tables {
             let text = statement(table);
-            let Statement::Table(TableStatement::CreateTable(read)) = crate::sql::parse(&text).unwrap() else {
+            let Statement::Table(TableStatement::CreateTable(read)) = coffer_fe_sql::parse(&text).unwrap() else {
                 panic!("{text}")
             };
             let plan = Plan::new(&read, 99).unwrap();
@@ -367,7 +368,10 @@ mod tests {
             assert_eq!(plan.buckets as usize, table.partitions.values().next().unwrap().tablets.len());
             assert_eq!(read.comment, table.comment);
             let mut properties = plan.properties;
-            properties.insert(crate::exec::ddl::REPLICATION_NUM.to_owned(), plan.replication_num.unwrap().to_string());
+            properties.insert(
+                coffer_fe_schema::properties::REPLICATION_NUM.to_owned(),
+                plan.replication_num.unwrap().to_string(),
+            );
             assert_eq!(properties, table.properties);
         }
     }

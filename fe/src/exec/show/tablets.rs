@@ -1,13 +1,14 @@
 //! SHOW PARTITIONS, TABLETS and TABLET: what the catalog says, beside what backends reported last.
 
-use crate::backends::Backends;
-use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
-use crate::error::Result;
 use crate::exec::answer::RowSet;
-use crate::exec::ddl::{chosen_partitions, show_allocation};
-use crate::exec::text::{NONE, size, time};
-use crate::meta::state::State;
-use crate::sql::ast::ObjectName;
+use crate::exec::ddl::chosen_partitions;
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::properties::show_allocation;
+use coffer_fe_schema::text::{NONE, size, time};
+use coffer_fe_sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_table::ColumnType;
 
@@ -240,8 +241,8 @@ pub(in crate::exec) fn tablet(state: &State, id: u64) -> RowSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
     use crate::exec::sample;
+    use coffer_fe_cluster::config::Config;
     use std::sync::Arc;
 
     fn backends() -> Backends {
@@ -295,7 +296,7 @@ mod tests {
         assert_eq!(set.rows[0].len(), 14);
         assert_eq!((cell(&set, 0, "TableName"), cell(&set, 0, "Order")), ("t", "1"));
         let path = cell(&set, 0, "DetailCmd").strip_prefix("SHOW PROC '").unwrap().strip_suffix("';").unwrap();
-        let detail = super::super::proc::show(&state, &backends(), path).unwrap();
+        let detail = crate::exec::show::proc::show(&state, &backends(), path).unwrap();
         assert_eq!((detail.rows.len(), cell(&detail, 0, "TabletId")), (2, second.id.to_string().as_str()));
         let unknown = tablet(&state, 1);
         assert_eq!(cell(&unknown, 0, "IsSync"), "false");

@@ -1,13 +1,13 @@
 //! SHOW TRANSACTION: the loads of a database, and where they stand.
 
-use crate::account::Rights;
-use crate::catalog::transaction::{Transaction, TransactionState};
-use crate::error::Result;
 use crate::exec::answer::RowSet;
 use crate::exec::filter;
-use crate::exec::text::{NONE, time};
-use crate::meta::state::State;
-use crate::sql::ast::RowFilter;
+use coffer_fe_meta::account::Rights;
+use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::text::{NONE, time};
+use coffer_fe_sql::ast::RowFilter;
 
 /// What operators call columns in conditions, beside their names.
 const ALIASES: [(&str, &str); 2] = [("id", "TransactionId"), ("status", "TransactionStatus")];
@@ -89,11 +89,11 @@ fn row(transaction: &Transaction, table: &str) -> [String; 16] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::account::Who;
     use crate::exec::sample;
-    use crate::meta::apply::apply;
-    use crate::meta::command::Command;
-    use crate::sql::ast::{RowCondition, RowOperator};
+    use coffer_fe_meta::account::Who;
+    use coffer_fe_meta::apply::apply;
+    use coffer_fe_meta::command::Command;
+    use coffer_fe_sql::ast::{RowCondition, RowOperator};
     use coffer_proto::ids::TransactionId;
 
     #[test]

@@ -1,0 +1,442 @@
+//! `plan(job, memory, facts) -> actions` of BACKUP. Pure: no I/O, no clock, no randomness.
+//!
+//! PENDING -> SNAPSHOTING -> UPLOAD_SNAPSHOT -> UPLOADING -> SAVE_META -> UPLOAD_INFO -> FINISHED, or CANCELLED from any
+//! of them. A plan either proposes one change or asks for tasks; asking for what runs already is left out. So planning
+//! after every event is enough, and planning twice is harmless.
+//!
+//! Only tablets with a version above 1 have files. Each is linked on two replicas ([`LINKS`]) and uploaded by the one on the
+//! backend that has the least to do. When that cannot serve, stays away, or gets nothing into the repository while others
+//! may, the tablet moves to a new part on another, which has the same snapshot whatever was loaded and merged since. When no
+//! replica is left, the job fails and names the tablet.
+//!
+//! A crash of the leader loses only memory: the next one links again (which finds the links of before) and goes on with
+//! the parts that are not recorded as done.
+
+use crate::action::{Action, Key, Task};
+use crate::cluster_status::{AWAIT_HOLDER_MS, Facts, GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
+use crate::common;
+use crate::links::{LINKS, Links};
+use crate::replicas::{Able, Can, Choice, Load, in_turn};
+use crate::runtime_state::{Memory, Readiness};
+use coffer_fe_meta::catalog::job::{BackupJob, BackupState, ManifestPart, Sweep, UploadPart};
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Tablet};
+use coffer_fe_meta::command::{Command, Counts};
+use coffer_proto::ids::{BackendId, TabletId};
+use coffer_stdx::Error;
+use std::collections::{BTreeMap, HashMap};
+
+/// Tablets in one snapshot task.
+const SNAPSHOT_BATCH: usize = 5_000;
+/// Tablets in one upload task, and so in one manifest part. A task costs a dozen requests and some syncs whatever its size: so
+/// many tablets of a few small files each about fill a pack.
+pub const UPLOAD_BATCH: usize = 2_000;
+/// Bytes in one upload task, but for a tablet that is larger: so much is sent again when another backend takes over.
+const UPLOAD_BYTES: u64 = 32 << 30;
+/// A job that ends within so many seconds lets go of all its links then. Links take room only as their files are merged away,
+/// which is little in so short a time, and removing those of many small files slows the uploads beside it.
+const UNLINK_AFTER_S: u64 = 60;
+
+/// The repository is looked through again so long after a cancelled job was cleaned up: no upload ends later.
+const SWEEP_AFTER_MS: u64 = 10 * 60_000;
+/// And then so often, as long as something may be left.
+const SWEEP_AGAIN_MS: u64 = 60 * 60_000;
+
+/// What to do next.
+pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    if job.state.is_over() {
+        return clean_up(job, memory, facts);
+    }
+    let deadline = facts.deadline(job.timeout_s);
+    // The commit may be in the repository already, written before a restart: it is asked for once before time runs out.
+    let late = facts.now_ms >= deadline;
+    let committing = matches!(job.state, BackupState::UploadInfo { .. }) && !memory.has_failed(Key::Info);
+    if late && !committing {
+        let text = format!("backup job with label {} did not end within {} s", job.label, job.timeout_s);
+        return common::cancel(job.id, &common::too_late(text, memory), facts.now_ms);
+    }
+    if let Some(error) = &memory.fatal {
+        return common::cancel(job.id, error, facts.now_ms);
+    }
+    let tally = common::tally(job.id, job.used_ms, facts);
+    if !late && matches!(tally, Action::Propose(_)) {
+        return vec![tally];
+    }
+    let mut actions = match &job.state {
+        BackupState::Pending => advance(job, facts, BackupState::Snapshoting, None),
+        BackupState::Snapshoting => make_snapshots(job, memory, facts),
+        BackupState::UploadSnapshot { holders } => {
+            advance(job, facts, BackupState::Uploading { parts: parts_of(holders, &memory.links) }, None)
+        }
+        BackupState::Uploading { parts } => upload(job, parts, memory, facts),
+        BackupState::SaveMeta { manifests } => match &memory.meta {
+            Some(meta) => {
+                let to = BackupState::UploadInfo { manifests: manifests.clone(), meta: meta.clone() };
+                advance(job, facts, to, None)
+            }
+            None => do_here(Key::Meta, memory, facts),
+        },
+        BackupState::UploadInfo { .. } if memory.done.contains(&Key::Info) => {
+            advance(job, facts, BackupState::Finished, None)
+        }
+        BackupState::UploadInfo { .. } => do_here(Key::Info, memory, facts),
+        BackupState::Finished | BackupState::Cancelled => Vec::new(),
+    };
+    if !late && !matches!(actions.first(), Some(Action::Propose(_))) {
+        actions.extend([Action::WakeAt(deadline), tally]);
+    }
+    for action in &mut actions {
+        if let Action::Propose(Command::AdvanceBackup { passed_over, .. }) = action {
+            *passed_over = memory.passed_over();
+        }
+    }
+    actions
+}
+
+fn advance(job: &BackupJob, facts: &Facts, to: BackupState, counts: Option<Counts>) -> Vec<Action> {
+    let from = job.state.name().to_owned();
+    vec![Action::Propose(Command::AdvanceBackup {
+        job: job.id,
+        from,
+        to,
+        counts,
+        now_ms: facts.now_ms,
+        passed_over: Vec::new(),
+    })]
+}
+
+fn do_here(key: Key, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    let mut actions = Vec::new();
+    common::start(memory, facts, Task { key, backend: None, tablets: Vec::new() }, &mut actions);
+    actions
+}
+
+/// The tablets whose files are backed up, with their pinned versions.
+fn tablets(job: &BackupJob) -> impl Iterator<Item = (&Tablet, u64)> {
+    let all = job.tables.iter().filter(|_| !job.metadata_only).flat_map(|table| table.tablets());
+    all.filter(|(partition, _)| partition.visible_version > FIRST_VERSION)
+        .map(|(partition, tablet)| (tablet, partition.visible_version))
+}
+
+/// One snapshot task per backend at a time.
+fn start_snapshots(
+    wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
+    memory: &Memory,
+    facts: &Facts,
+    actions: &mut Vec<Action>,
+) {
+    for (backend, mut tablets) in wanted {
+        tablets.truncate(SNAPSHOT_BATCH);
+        let task = Task { key: Key::Snapshot(backend), backend: Some(backend), tablets };
+        common::start(memory, facts, task, actions);
+    }
+}
+
+/// Each tablet is linked on [`LINKS`] replicas, as far as there are that can. The first one is waited for; another only while a
+/// living backend has tries left.
+fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    let able = Able::new(memory, facts);
+    let mut wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
+    let (mut running, mut wake) = (false, None);
+    for (tablet, version) in tablets(job) {
+        let links = memory.links.of(tablet.id);
+        let mut missing = LINKS.saturating_sub(links.len());
+        let (mut asked, mut soon) = (missing == 0, None::<u64>);
+        for backend in in_turn(tablet).filter(|backend| !links.contains(backend)) {
+            if missing == 0 {
+                break;
+            }
+            match able.can(tablet.id, backend) {
+                // No task takes more; the others are asked for when this one has ended.
+                Can::Now => {
+                    let batch = wanted.entry(backend).or_default();
+                    if batch.len() < SNAPSHOT_BATCH {
+                        batch.push((tablet.id, version));
+                    }
+                }
+                Can::Next => running = true,
+                Can::Soon(at) => {
+                    soon = soon.into_iter().chain([at]).min();
+                    continue;
+                }
+                Can::Later(_) | Can::Not => continue,
+            }
+            missing -= 1;
+            asked = true;
+        }
+        if asked {
+            continue;
+        }
+        if links.is_empty() {
+            match able.wait(tablet, version) {
+                Ok(at) => soon = Some(at),
+                Err(error) => return common::cancel(job.id, &error, facts.now_ms),
+            }
+        }
+        wake = wake.into_iter().chain(soon).min();
+    }
+    if wanted.is_empty() && !running && wake.is_none() {
+        let to = BackupState::UploadSnapshot { holders: holders(job, memory, facts) };
+        return advance(job, facts, to, Some(memory.counts));
+    }
+    let mut actions: Vec<Action> = wake.map(Action::WakeAt).into_iter().collect();
+    start_snapshots(wanted, memory, facts, &mut actions);
+    actions
+}
+
+/// Who uploads which tablet: of the backends that have its snapshot, one that is alive and has the fewest bytes so far.
+fn holders(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<(BackendId, Vec<TabletId>)> {
+    let mut holders: BTreeMap<BackendId, (u64, Vec<TabletId>)> = BTreeMap::new();
+    for (tablet, _) in tablets(job) {
+        let busy = |backend: &BackendId| holders.get(backend).map_or(0, |(bytes, _)| *bytes);
+        let links = memory.links.of(tablet.id).iter();
+        let Some(best) = links.min_by_key(|backend| (!facts.up(**backend), busy(backend))) else { continue };
+        let (bytes, tablets) = holders.entry(*best).or_default();
+        // A tablet is some work also without bytes.
+        *bytes += 1 + memory.links.bytes(tablet.id);
+        tablets.push(tablet.id);
+    }
+    holders.into_iter().map(|(backend, (_, tablets))| (backend, tablets)).collect()
+}
+
+/// Bounded parts, numbered from 1, in the order of backends.
+fn parts_of(holders: &[(BackendId, Vec<TabletId>)], links: &Links) -> BTreeMap<u32, UploadPart> {
+    let parts = holders.iter().flat_map(|(backend, tablets)| {
+        batches(tablets, links).map(|batch| UploadPart { backend: *backend, tablets: batch.to_vec(), done: None })
+    });
+    (1..).zip(parts).collect()
+}
+
+/// At most [`UPLOAD_BATCH`] tablets each, and [`UPLOAD_BYTES`] as far as sizes are known.
+fn batches<'a>(mut rest: &'a [TabletId], links: &'a Links) -> impl Iterator<Item = &'a [TabletId]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fits = rest.iter().take(UPLOAD_BATCH).take_while(|tablet| {
+            bytes += links.bytes(**tablet);
+            bytes <= UPLOAD_BYTES
+        });
+        let batch;
+        (batch, rest) = rest.split_at(fits.count().max(1).min(rest.len()));
+        (!batch.is_empty()).then_some(batch)
+    })
+}
+
+fn upload(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    let record = |(part, manifest): (&u32, &ManifestPart)| {
+        let open = parts.get(part).is_some_and(|part| part.done.is_none());
+        let command = Command::UploadDone { job: job.id, part: *part, manifest: manifest.clone() };
+        open.then_some(Action::Propose(command))
+    };
+    let recorded: Vec<Action> = memory.uploaded.iter().filter_map(record).collect();
+    if !recorded.is_empty() {
+        return recorded;
+    }
+    if parts.values().all(|part| part.done.is_some()) {
+        let manifests = parts.values().filter_map(|part| part.done.clone()).collect();
+        return advance(job, facts, BackupState::SaveMeta { manifests }, None);
+    }
+    match moved(job, parts, memory, facts) {
+        Ok(Some(parts)) => advance(job, facts, BackupState::Uploading { parts }, None),
+        Ok(None) => run_uploads(job, parts, memory, facts),
+        Err(error) => common::cancel(job.id, &error, facts.now_ms),
+    }
+}
+
+/// Whether a part must go elsewhere: its backend left, stays away, cannot serve one of the tablets, or uploads in vain while this
+/// frontend reaches the repository.
+fn must_move(number: u32, part: &UploadPart, memory: &Memory, facts: &Facts) -> bool {
+    let task = memory.tasks.get(&Key::Upload(number));
+    match facts.health(part.backend) {
+        Health::Gone => true,
+        // What it has stored already would be sent again: a restart is awaited.
+        Health::Down { for_ms, .. } if task.is_some_and(|task| task.stored > 0) => *for_ms >= GIVE_UP_AFTER_MS,
+        Health::Down { for_ms, .. } => *for_ms >= MOVE_AFTER_MS,
+        Health::Up => {
+            let in_vain = !facts.repository_away && memory.vain.avoids(part.backend, facts.now_ms);
+            let is_bad = |tablet: &TabletId| memory.bad.contains_key(&(*tablet, part.backend));
+            in_vain && task.is_none_or(|task| !task.running)
+                || !memory.bad.is_empty() && part.tablets.iter().any(is_bad)
+        }
+    }
+}
+
+/// Whether a backend that may have the snapshot of a tablet is away and may soon be back with it.
+fn may_return(tablet: &Tablet, memory: &Memory, facts: &Facts) -> bool {
+    let away = |backend| matches!(facts.health(backend), Health::Down { for_ms, .. } if *for_ms < AWAIT_HOLDER_MS);
+    tablet.replicas.iter().any(|backend| away(*backend) && !memory.bad.contains_key(&(tablet.id, *backend)))
+}
+
+/// The parts with the tablets of lost backends on other replicas, or `None` when nothing can or must move.
+fn moved(
+    job: &BackupJob,
+    parts: &BTreeMap<u32, UploadPart>,
+    memory: &Memory,
+    facts: &Facts,
+) -> Result<Option<BTreeMap<u32, UploadPart>>, Error> {
+    let lost: Vec<u32> = parts
+        .iter()
+        .filter(|(number, part)| part.done.is_none() && must_move(**number, part, memory, facts))
+        .map(|(number, _)| *number)
+        .collect();
+    if lost.is_empty() {
+        return Ok(None);
+    }
+    let all: BTreeMap<TabletId, (&Tablet, u64)> = tablets(job).map(|(t, version)| (t.id, (t, version))).collect();
+    let able = Able::new(memory, facts);
+    let mut stay = parts.clone();
+    let mut load = Load::new();
+    let mut homes: BTreeMap<BackendId, Vec<TabletId>> = BTreeMap::new();
+    for number in lost {
+        let Some(part) = stay.get_mut(&number) else { continue };
+        let (mut go, mut wait) = (Vec::new(), Vec::new());
+        let in_vain = |backend| memory.vain.avoids(backend, facts.now_ms);
+        for tablet in &part.tablets {
+            let Some((known, version)) = all.get(tablet) else { continue };
+            let serves = facts.up(part.backend) && !memory.bad.contains_key(&(*tablet, part.backend));
+            if serves && !in_vain(part.backend) {
+                wait.push(*tablet);
+                continue;
+            }
+            match able.choose(known, *version, &load) {
+                // From one that uploads in vain to another is no way.
+                Choice::Take(backend) if backend != part.backend && !(serves && in_vain(backend)) => {
+                    *load.entry(backend).or_default() += 1;
+                    go.push((*tablet, backend));
+                }
+                Choice::Take(_) | Choice::Wait => wait.push(*tablet),
+                Choice::Never(_) if may_return(known, memory, facts) => wait.push(*tablet),
+                Choice::Never(error) => return Err(error),
+            }
+        }
+        if go.is_empty() {
+            continue;
+        }
+        // A part with other tablets is another part: its number belongs to what was asked under it.
+        if let Some(UploadPart { backend, .. }) = stay.remove(&number) {
+            homes.entry(backend).or_default().extend(wait);
+        }
+        for (tablet, backend) in go {
+            homes.entry(backend).or_default().push(tablet);
+        }
+    }
+    if homes.is_empty() {
+        return Ok(None);
+    }
+    let next = parts.keys().last().map_or(1, |last| last + 1);
+    let homes: Vec<(BackendId, Vec<TabletId>)> = homes.into_iter().collect();
+    stay.extend(parts_of(&homes, &memory.links).into_iter().map(|(number, part)| (next + number - 1, part)));
+    Ok(Some(stay))
+}
+
+fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    let mut actions = Vec::new();
+    // Also one that does not run: nobody is to hear of its error any more.
+    let over = |number| parts.get(number).is_none_or(|part| part.done.is_some());
+    let left = memory.tasks.keys().filter(|key| matches!(key, Key::Upload(number) if over(number)));
+    actions.extend(left.map(|key| Action::Stop(*key)));
+    let open = parts.iter().filter(|(_, part)| part.done.is_none()).map(|(number, part)| (*number, part));
+    let unmade = |part: &UploadPart| part.tablets.iter().any(|id| !memory.links.has(*id, part.backend));
+    let mut missing: BTreeMap<BackendId, Vec<TabletId>> = BTreeMap::new();
+    let mut slots: BTreeMap<BackendId, usize> = BTreeMap::new();
+    for (number, part) in open {
+        match facts.health(part.backend) {
+            Health::Up => {}
+            Health::Down { for_ms, .. } => {
+                let limits = [MOVE_AFTER_MS, GIVE_UP_AFTER_MS, AWAIT_HOLDER_MS];
+                let left = limits.into_iter().find_map(|limit| limit.checked_sub(*for_ms).filter(|left| *left > 0));
+                actions.push(Action::WakeAt(facts.now_ms + left.unwrap_or(MOVE_AFTER_MS)));
+                continue;
+            }
+            Health::Gone => continue,
+        }
+        let key = Key::Upload(number);
+        let slots = slots
+            .entry(part.backend)
+            .or_insert_with(|| common::TASKS_PER_BACKEND.saturating_sub(memory.running_on(part.backend)));
+        match memory.readiness(key, facts.now_ms) {
+            Readiness::Running | Readiness::Done => continue,
+            Readiness::After(at) => {
+                actions.push(Action::WakeAt(at));
+                continue;
+            }
+            Readiness::Ready if *slots == 0 => continue,
+            Readiness::Ready => *slots -= 1,
+        }
+        if unmade(part) {
+            // A tablet that this replica cannot give waits for another replica, see `moved`.
+            let ours = part.tablets.iter().filter(|id| !memory.links.has(**id, part.backend));
+            let ours = ours.filter(|id| !memory.bad.contains_key(&(**id, part.backend)));
+            actions.push(Action::WakeAt(facts.now_ms + MOVE_AFTER_MS));
+            missing.entry(part.backend).or_default().extend(ours);
+            continue;
+        }
+        let tablets = part.tablets.iter().map(|tablet| (*tablet, 0)).collect();
+        actions.push(Action::Start(Task { key, backend: Some(part.backend), tablets }));
+    }
+    unlink_uploaded(parts, memory, facts, &mut actions);
+    missing.retain(|_, tablets| !tablets.is_empty());
+    if missing.is_empty() {
+        return actions;
+    }
+    let versions: HashMap<TabletId, u64> = tablets(job).map(|(tablet, version)| (tablet.id, version)).collect();
+    let versioned = |ids: Vec<TabletId>| ids.into_iter().filter_map(|id| Some((id, *versions.get(&id)?))).collect();
+    let wanted = missing.into_iter().map(|(backend, ids)| (backend, versioned(ids))).collect();
+    start_snapshots(wanted, memory, facts, &mut actions);
+    actions
+}
+
+/// What is uploaded and recorded needs no links. One part at a time: nobody waits for it.
+fn unlink_uploaded(parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) {
+    let mut recorded = parts.iter().filter(|(_, part)| part.done.is_some());
+    let Some((number, part)) = recorded.find(|(number, _)| !memory.done.contains(&Key::Unlink(**number))) else {
+        return;
+    };
+    let due = facts.deadline(UNLINK_AFTER_S);
+    if facts.now_ms < due {
+        return actions.push(Action::WakeAt(due));
+    }
+    let tablets = || part.tablets.iter().map(|tablet| (*tablet, 0)).collect();
+    let key = Key::Unlink(*number);
+    common::start_with(memory, facts, key, || Task { key, backend: None, tablets: tablets() }, actions);
+}
+
+/// After the end: tasks stop, backends let go, a cancelled job's objects leave the repository; then the record says so.
+/// Later somebody looks again, until nothing can be left.
+fn clean_up(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    let mut actions = Vec::new();
+    if job.cleaned {
+        return actions;
+    }
+    let clear = common::stop_others(memory, &mut actions);
+    let released = common::release(memory, facts, &mut actions);
+    // Uploads have stopped where the job was released; only then is everything of it there to be removed.
+    let mut removed = job.state == BackupState::Finished;
+    if !removed && clear && released {
+        removed = memory.done.contains(&Key::Leftovers);
+        let task = Task { key: Key::Leftovers, backend: None, tablets: Vec::new() };
+        common::start(memory, facts, task, &mut actions);
+    }
+    if clear && released && removed {
+        let next = next_sweep(job, memory, facts);
+        return vec![Action::Propose(match next == job.sweep {
+            true => Command::JobCleaned { job: job.id },
+            false => Command::PlanSweep { job: job.id, sweep: next },
+        })];
+    }
+    actions
+}
+
+/// When to look again for what a cancelled job left.
+fn next_sweep(job: &BackupJob, memory: &Memory, facts: &Facts) -> Sweep {
+    // A backend that is away may be cut off from us alone, and go on uploading.
+    let in_doubt = memory.has_failed(Key::Leftovers) || facts.backends.values().any(|health| *health != Health::Up);
+    match job.sweep {
+        _ if job.state != BackupState::Cancelled => job.sweep,
+        Sweep::No => Sweep::At(facts.now_ms + SWEEP_AFTER_MS),
+        Sweep::At(at) if at > facts.now_ms => job.sweep,
+        Sweep::At(_) if in_doubt => Sweep::At(facts.now_ms + SWEEP_AGAIN_MS),
+        Sweep::At(_) | Sweep::Over => Sweep::Over,
+    }
+}
+
+#[cfg(test)]
+mod tests;

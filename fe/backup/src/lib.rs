@@ -1,0 +1,77 @@
+//! Backup and restore jobs on the leader.
+//!
+//! A job is its record in the replicated state; everything else here can be lost. [`backup`] and [`restore`] decide what
+//! to do next from the record, a [`runtime_state`] and [`cluster_status`] (pure); `scheduler::driver` asks them after every event and carries out
+//! the answer, `scheduler::runner` does the tasks. Each state is a log entry of its own before its tasks run; every task may be
+//! repeated; a late driver's proposal names the state it was made in and is refused when that has passed.
+//!
+//! Modules, bottom to top: `action`, `cluster_status`, `last_jobs`, `placement`, `links`, `rate`, `stalled_backend` | `retry_policy` |
+//! `runtime_state` | `common`, `replicas` | `lost_backend` | `backup`, `restore`, `snapshot`, `progress` | `scheduler`. [`submit`]
+//! turns statements into job records and uses none of them.
+
+pub mod action;
+pub mod backup;
+pub mod cluster_status;
+mod common;
+mod last_jobs;
+mod links;
+mod lost_backend;
+mod placement;
+pub mod progress;
+mod rate;
+mod replicas;
+pub mod restore;
+mod retry_policy;
+pub mod runtime_state;
+#[cfg(test)]
+mod scale_tests;
+mod scheduler;
+#[cfg(test)]
+mod simulation;
+pub mod snapshot;
+mod stalled_backend;
+pub mod submit;
+
+pub use cluster_status as facts;
+pub use runtime_state as memory;
+
+pub use last_jobs::{LastJobs, last_jobs};
+pub use progress::{JobProgress, TaskProgress};
+
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_raft::Meta;
+use coffer_proto::ids::JobId;
+use coffer_stdx::shutdown::Shutdown;
+use progress::ProgressBoard;
+use scheduler::manifest_index::Contents;
+use scheduler::runner::Runner;
+use std::sync::Arc;
+
+/// The handle that statements use; cloned freely.
+#[derive(Clone, Debug, Default)]
+pub struct Jobs {
+    board: ProgressBoard,
+}
+
+/// Drive all jobs while this frontend leads; ends with `shutdown`.
+pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
+    let board = ProgressBoard::default();
+    let runner = Runner {
+        meta,
+        backends,
+        config,
+        board: board.clone(),
+        contents: Contents::default(),
+        clock: scheduler::clock::Clock::start(),
+    };
+    shutdown.spawn(scheduler::driver::supervise(runner, shutdown.clone()));
+    Jobs { board }
+}
+
+impl Jobs {
+    /// How a job gets on; `None` when it does not run here.
+    pub fn progress(&self, job: JobId) -> Option<JobProgress> {
+        self.board.job(job)
+    }
+}

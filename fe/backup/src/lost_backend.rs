@@ -1,0 +1,113 @@
+//! What a restore does about a backend that is lost: other backends take over its replicas, or the replicas that are left
+//! must do. Pure.
+//!
+//! A backend that left the cluster is lost at once, one that does not answer after [`MOVE_AFTER_MS`]. Its tablets go to
+//! living backends that do not hold them, those with the least to do first. Where there is none, and once downloads are
+//! over, a replica is given up after [`GIVE_UP_AFTER_MS`], but never the last one: then the job fails and names the
+//! tablet.
+//!
+//! A backend that lives but alone does not reach the repository (`vain`) is relieved in the same way. A replica that no other
+//! backend can take is done without, and repaired from the others after the restore; a last one is waited for.
+
+use crate::action::Action;
+use crate::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
+use crate::common;
+use crate::placement::Placement;
+use crate::runtime_state::Memory;
+use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState};
+use coffer_fe_meta::command::Command;
+use coffer_proto::ids::{BackendId, TabletId};
+use coffer_stdx::Error;
+use std::collections::BTreeMap;
+
+/// A proposal about a lost backend, if there is one to make; when to look again goes to `wake`.
+pub(super) fn replace(
+    job: &RestoreJob,
+    (memory, placement): (&Memory, &Placement),
+    facts: &Facts,
+    wake: &mut Vec<Action>,
+) -> Option<Vec<Action>> {
+    let move_replicas = |from, to| vec![Action::Propose(Command::MoveReplicas { job: job.id, from, to })];
+    for backend in &placement.homes {
+        let (away_ms, cause) = match facts.health(*backend) {
+            Health::Up => continue,
+            Health::Gone => (u64::MAX, format!("backend {backend} left the cluster")),
+            // Nothing is asked of a backend that gets empty tablets only.
+            Health::Down { .. } if !placement.by_backend.contains_key(backend) => continue,
+            Health::Down { for_ms, cause } => (*for_ms, cause.clone()),
+        };
+        let limit = if away_ms < MOVE_AFTER_MS { MOVE_AFTER_MS } else { GIVE_UP_AFTER_MS };
+        if away_ms < limit {
+            wake.push(Action::WakeAt(facts.now_ms.saturating_add(limit - away_ms)));
+        }
+        if away_ms < MOVE_AFTER_MS {
+            continue;
+        }
+        match take_over(job, placement, facts, (*backend, away_ms >= GIVE_UP_AFTER_MS), |_| true) {
+            Take::Over(to) => return Some(move_replicas(*backend, to)),
+            Take::Wait => {}
+            Take::Never(tablet) => {
+                let text = format!("no replica of tablet {tablet} is left and no other backend can take it: {cause}");
+                return Some(common::cancel(job.id, &Error::unavailable(text), facts.now_ms));
+            }
+        }
+    }
+    let downloads = matches!(job.state, RestoreState::Downloading { .. }) && !facts.repository_away;
+    let in_vain = |backend: BackendId| downloads && facts.up(backend) && memory.vain.avoids(backend, facts.now_ms);
+    let cut_off = placement.by_backend.keys().filter(|backend| in_vain(**backend));
+    // Where all are cut off, some notice it first: replicas must not go to the others, or be left to them.
+    let reaches = |backend: BackendId| facts.up(backend) && !memory.vain.is_in_doubt(backend, facts.now_ms);
+    cut_off.copied().find_map(|backend| match take_over(job, placement, facts, (backend, true), reaches) {
+        Take::Over(to) => Some(move_replicas(backend, to)),
+        Take::Wait | Take::Never(_) => None,
+    })
+}
+
+enum Take {
+    /// By these.
+    Over(Vec<(TabletId, BackendId)>),
+    /// The backend may come back.
+    Wait,
+    /// Nobody can hold this tablet.
+    Never(TabletId),
+}
+
+/// `able`: whether a backend has the files, or gets them.
+fn take_over(
+    job: &RestoreJob,
+    placement: &Placement,
+    facts: &Facts,
+    (lost, for_good): (BackendId, bool),
+    able: impl Fn(BackendId) -> bool,
+) -> Take {
+    let early = job.state.step() < RestoreState::Commit.step();
+    let takes = |backend: BackendId| facts.up(backend) && !facts.leaving.contains(&backend) && able(backend);
+    let mut load: BTreeMap<BackendId, usize> = facts.backends.keys().map(|backend| (*backend, 0)).collect();
+    load.retain(|backend, _| early && *backend != lost && takes(*backend));
+    for (backend, tablets) in &placement.by_backend {
+        load.entry(*backend).and_modify(|load| *load += tablets.len());
+    }
+    let mut to = Vec::new();
+    let mut given_up = false;
+    for (_, tablet) in job.targets.iter().flat_map(|target| target.table.tablets()) {
+        let replicas = job.replicas(tablet);
+        if !replicas.contains(&lost) {
+            continue;
+        }
+        let free = load.iter().filter(|(backend, _)| !replicas.contains(backend));
+        match free.min_by_key(|(_, load)| **load).map(|(backend, _)| *backend) {
+            Some(backend) => {
+                load.entry(backend).and_modify(|load| *load += 1);
+                to.push((tablet.id, backend));
+            }
+            None if !for_good => given_up = true,
+            None if !replicas.iter().any(|other| *other != lost && able(*other)) => return Take::Never(tablet.id),
+            None => {}
+        }
+    }
+    if given_up {
+        return Take::Wait;
+    }
+    to.sort_unstable();
+    Take::Over(to)
+}

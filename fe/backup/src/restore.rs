@@ -1,0 +1,175 @@
+//! `plan(job, memory, facts) -> actions` of RESTORE. Pure: no I/O, no clock, no randomness.
+//!
+//! PENDING -> SNAPSHOTING -> DOWNLOAD -> DOWNLOADING -> COMMIT -> COMMITTING -> FINISHED, or CANCELLED up to COMMIT.
+//!
+//! Every replica of every new tablet downloads its own copy below the job's directory (DOWNLOADING). When all are
+//! complete, all backends move them into place (COMMIT): they are claimed by the job, and nobody reads them yet. Meanwhile no
+//! load is committed into what gives way, and those that were become visible. Then one
+//! entry switches the catalog (COMMITTING), so a reader sees the old tables or the new ones, never a mix, and what the
+//! catalog names can be read at once. What was replaced has no claim any more and is dropped.
+//!
+//! When a disk fails in between, what it had is downloaded again: from COMMIT back to DOWNLOADING.
+//!
+//! Which tablets a download task has is a function of the record alone (`placement`), so every leader numbers them alike.
+//! What a lost backend was to hold goes to others (`lost`). A crash before the switch leaves the old data as it was; a new leader asks again for what is not recorded as done.
+
+use crate::action::{Action, Key, Task};
+use crate::cluster_status::Facts;
+use crate::common;
+use crate::lost_backend;
+use crate::placement::Placement;
+pub use crate::placement::{Part, parts};
+use crate::runtime_state::{Memory, Readiness};
+use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState};
+use coffer_fe_meta::command::{Command, RestoreStep};
+use coffer_proto::ids::BackendId;
+use std::collections::BTreeMap;
+
+/// So long the switch waits for loads into what it takes away, as DROP does. One that takes longer lacks backends, which may be why
+/// somebody restores: so the switch goes on. What the load went into is in the recycle bin all the same, with the load still
+/// on its way, and the job says so.
+const SETTLE_WITHIN_MS: u64 = 10_000;
+
+/// What to do next.
+pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    if job.state.is_over() {
+        return clean_up(job, memory, facts);
+    }
+    // The catalog is switched: there is nothing left that could fail.
+    if job.state == RestoreState::Committing {
+        return advance(job, facts, RestoreStep::Finished);
+    }
+    let deadline = facts.deadline(job.timeout_s);
+    if facts.now_ms >= deadline {
+        let text = format!("restore job with label: {} did not end within {} s", job.label, job.timeout_s);
+        return common::cancel(job.id, &common::too_late(text, memory), facts.now_ms);
+    }
+    if let Some(error) = &memory.fatal {
+        return common::cancel(job.id, error, facts.now_ms);
+    }
+    let tally = common::tally(job.id, job.used_ms, facts);
+    if matches!(tally, Action::Propose(_)) {
+        return vec![tally];
+    }
+    let placement = memory.placement.of(job);
+    let mut wake = vec![Action::WakeAt(deadline), tally];
+    if let Some(actions) = lost_backend::replace(job, (memory, &placement), facts, &mut wake) {
+        return actions;
+    }
+    let mut actions = match &job.state {
+        RestoreState::Pending => advance(job, facts, RestoreStep::Snapshoting),
+        RestoreState::Snapshoting => everywhere(job, (memory, &placement), facts, Key::Prepare, RestoreStep::Download),
+        RestoreState::Download => advance(job, facts, RestoreStep::Downloading),
+        RestoreState::Downloading { done } => download(job, done, (memory, &placement), facts),
+        RestoreState::Commit => {
+            if let Some(actions) = download_again(job, (memory, &placement)) {
+                return actions;
+            }
+            let actions = everywhere(job, (memory, &placement), facts, Key::Activate, RestoreStep::Committing);
+            // Loads that were committed before this state come to their end, so that what they went into can come back.
+            let since = Some(job.times.transfer_finished).filter(|at| (facts.began_ms..=facts.now_ms).contains(at));
+            let settled_by = since.unwrap_or(facts.began_ms) + SETTLE_WITHIN_MS;
+            let switches = matches!(actions.first(), Some(Action::Propose(_)));
+            if switches && facts.unsettled > 0 && facts.now_ms < settled_by {
+                vec![Action::WakeAt(settled_by)]
+            } else {
+                actions
+            }
+        }
+        RestoreState::Committing | RestoreState::Finished | RestoreState::Cancelled => Vec::new(),
+    };
+    if !matches!(actions.first(), Some(Action::Propose(_))) {
+        actions.extend(wake);
+    }
+    actions
+}
+
+fn advance(job: &RestoreJob, facts: &Facts, to: RestoreStep) -> Vec<Action> {
+    let from = job.state.name().to_owned();
+    vec![Action::Propose(Command::AdvanceRestore { job: job.id, from, to, now_ms: facts.now_ms })]
+}
+
+/// Run a task on every backend that holds files, then go on. Backends that are away are waited for.
+fn everywhere(
+    job: &RestoreJob,
+    (memory, placement): (&Memory, &Placement),
+    facts: &Facts,
+    key: impl Fn(BackendId) -> Key,
+    then: RestoreStep,
+) -> Vec<Action> {
+    let mut open = placement.by_backend.iter().filter(|(backend, _)| !memory.done.contains(&key(**backend))).peekable();
+    if open.peek().is_none() {
+        return advance(job, facts, then);
+    }
+    let mut actions = Vec::new();
+    for (backend, tablets) in open.filter(|(backend, _)| facts.up(**backend)) {
+        let key = key(*backend);
+        let tablets = || Task { key, backend: Some(*backend), tablets: tablets.clone() };
+        common::start_with(memory, facts, key, tablets, &mut actions);
+    }
+    actions
+}
+
+fn download(job: &RestoreJob, done: &[u32], (memory, placement): (&Memory, &Placement), facts: &Facts) -> Vec<Action> {
+    let news: Vec<u32> = memory.downloaded.keys().filter(|part| done.binary_search(part).is_err()).copied().collect();
+    if !news.is_empty() {
+        return vec![Action::Propose(Command::DownloadDone { job: job.id, parts: news })];
+    }
+    let mut actions = Vec::new();
+    let mut slots: BTreeMap<BackendId, usize> = BTreeMap::new();
+    let mut open = false;
+    for (number, part) in (1..).zip(&placement.parts) {
+        let key = Key::Download(number);
+        if part.void {
+            // Also one that does not run: nobody is to hear of its error any more.
+            if memory.tasks.contains_key(&key) {
+                actions.push(Action::Stop(key));
+            }
+            continue;
+        }
+        if done.binary_search(&number).is_ok() {
+            continue;
+        }
+        open = true;
+        if !facts.up(part.backend) {
+            continue;
+        }
+        let slots = slots
+            .entry(part.backend)
+            .or_insert_with(|| common::TASKS_PER_BACKEND.saturating_sub(memory.running_on(part.backend)));
+        let ready = memory.readiness(key, facts.now_ms) == Readiness::Ready;
+        if ready && *slots == 0 {
+            continue;
+        }
+        *slots -= usize::from(ready);
+        let task = || Task { key, backend: Some(part.backend), tablets: part.tablets.clone() };
+        common::start_with(memory, facts, key, task, &mut actions);
+    }
+    if open { actions } else { advance(job, facts, RestoreStep::Commit) }
+}
+
+/// What a backend had downloaded may be gone when it is to be put in force. Its tasks are done once more; they leave alone what
+/// is there. Meanwhile loads are accepted again as in DOWNLOADING.
+fn download_again(job: &RestoreJob, (memory, placement): (&Memory, &Placement)) -> Option<Vec<Action>> {
+    let open = |(number, part): &(u32, &Part)| !part.void && memory.again.contains(number);
+    let (open, done): (Vec<_>, Vec<_>) = (1..).zip(&placement.parts).partition(open);
+    let done = done.into_iter().map(|(number, _)| number).collect();
+    (!open.is_empty()).then(|| vec![Action::Propose(Command::DownloadAgain { job: job.id, done })])
+}
+
+/// After the end: tasks stop and backends let go; activated tablets of a cancelled job have no claim and are dropped.
+fn clean_up(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    let mut actions = Vec::new();
+    if job.cleaned {
+        return actions;
+    }
+    let clear = common::stop_others(memory, &mut actions);
+    let released = common::release(memory, facts, &mut actions);
+    if clear && released {
+        return vec![Action::Propose(Command::JobCleaned { job: job.id })];
+    }
+    actions
+}
+
+#[cfg(test)]
+mod tests;

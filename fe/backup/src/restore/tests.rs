@@ -1,0 +1,483 @@
+//! The plan of RESTORE: every state, every fault.
+
+use super::*;
+use crate::cluster_status::{GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
+use crate::placement::SCHEMA_BYTES;
+use crate::simulation::{Faults, World};
+use coffer_proto::ids::TabletId;
+use coffer_stdx::Error;
+use std::collections::BTreeSet;
+
+const STATES: [&str; 7] = ["PENDING", "SNAPSHOTING", "DOWNLOAD", "DOWNLOADING", "COMMIT", "COMMITTING", "FINISHED"];
+
+fn job(world: &World) -> &RestoreJob {
+    &world.state.restores[&world.job]
+}
+
+fn names(world: &World) -> Vec<String> {
+    world.state.databases.values().flat_map(|db| db.tables.values()).map(|table| table.name.clone()).collect()
+}
+
+fn tablets_of(world: &World, name: &str) -> Vec<TabletId> {
+    let tables = world.state.databases.values().flat_map(|db| db.tables.values());
+    tables.filter(|table| table.name == name).flat_map(|table| table.tablets().map(|(_, tablet)| tablet.id)).collect()
+}
+
+#[test]
+fn a_restore_goes_through_all_states_and_every_replica_downloads() {
+    let mut world = World::restore(false);
+    let wanted: usize = Placement::of(job(&world)).by_backend.values().map(Vec::len).sum();
+    assert_eq!(wanted, 4, "two tablets with files, two replicas each");
+    world.run_until(|world| world.name() == "COMMIT");
+    assert_eq!(names(&world), ["t"], "nothing is there before the switch");
+    world.run();
+    assert_eq!(world.seen, STATES);
+    assert_eq!(names(&world), ["t", "u"]);
+    for key in [|key: &Key| matches!(key, Key::Download(_)), |key: &Key| matches!(key, Key::Activate(_))] {
+        let done: usize = world.begun.iter().filter(|task| key(&task.key)).map(|task| task.tablets.len()).sum();
+        assert_eq!(done, wanted);
+    }
+}
+
+#[test]
+fn an_existing_table_keeps_its_data_until_the_switch() {
+    let mut world = World::restore(true);
+    let before = tablets_of(&world, "t");
+    world.run_until(|world| {
+        let switched = world.name() == "COMMITTING";
+        assert!(switched || tablets_of(world, "t") == before, "{}", world.name());
+        switched
+    });
+    let after = tablets_of(&world, "t");
+    assert!(after.iter().all(|tablet| !before.contains(tablet)) && after.len() == before.len());
+    world.run();
+    assert_eq!((world.seen.as_slice(), names(&world)), (&STATES[..], vec!["t".to_owned()]));
+}
+
+/// A load is on its way into the partition with rows of `t`; or it becomes visible.
+fn load(world: &mut World, visible: bool) {
+    let database = world.state.databases.values_mut().next().unwrap();
+    let table = database.tables.values_mut().find(|table| table.name == "t").unwrap();
+    let partition = table.partitions.values_mut().next().unwrap();
+    partition.committed_version = 6;
+    partition.visible_version = if visible { 6 } else { 5 };
+}
+
+#[test]
+fn the_switch_waits_for_loads_into_what_it_replaces_but_not_for_ever() {
+    for comes in [true, false] {
+        let mut world = World::restore(true);
+        world.run_until(|world| world.name() == "COMMIT");
+        load(&mut world, false);
+        let before = world.now_ms;
+        world.run_until(|world| world.name() != "COMMIT" || (comes && world.now_ms > before));
+        if comes {
+            assert_eq!(world.name(), "COMMIT");
+            load(&mut world, true);
+        }
+        world.run_until(|world| world.name() == "COMMITTING");
+        assert_eq!(world.now_ms >= before + SETTLE_WITHIN_MS, !comes);
+        let told =
+            job(&world).warnings.iter().filter(|text| text.contains("is in the recycle bin with a load")).count();
+        assert_eq!((told, world.state.bin.len()), (usize::from(!comes), 2));
+    }
+}
+
+#[test]
+fn the_next_leader_waits_for_those_loads_as_long_again() {
+    for comes in [true, false] {
+        let mut world = World::restore(true);
+        world.run_until(|world| world.name() == "COMMIT");
+        load(&mut world, false);
+        let settled_by = world.now_ms + SETTLE_WITHIN_MS;
+        world.run_until(|world| world.now_ms > settled_by - SETTLE_WITHIN_MS / 2);
+        assert_eq!(world.name(), "COMMIT");
+        world.new_leader(7 * 86_400_000);
+        let before = world.now_ms;
+        world.run_until(|world| world.name() != "COMMIT" || world.now_ms >= before + SETTLE_WITHIN_MS / 2);
+        assert_eq!(world.name(), "COMMIT", "neither its clock nor the time of the first one counts");
+        load(&mut world, comes);
+        world.run();
+        assert_eq!(world.seen, STATES);
+        assert_eq!(world.now_ms >= before + SETTLE_WITHIN_MS, !comes);
+        assert_eq!((job(&world).warnings.len(), world.state.bin.len()), (usize::from(!comes), 2));
+    }
+}
+
+#[test]
+fn time_under_other_leaders_counts_for_the_timeout() {
+    let mut world = World::restore(false);
+    world.state.restores.get_mut(&world.job).unwrap().timeout_s = 3_600;
+    world.run_until(|world| world.name() == "DOWNLOADING");
+    // Every backend is away, so that the job waits.
+    world.health.values_mut().for_each(|health| *health = down(1));
+    let half = world.now_ms + 1_800_000;
+    world.run_until(|world| world.now_ms >= half);
+    assert_eq!(world.name(), "DOWNLOADING");
+    world.new_leader(0);
+    world.run_until(|world| world.name() != "DOWNLOADING" || world.now_ms >= half + 2_200_000);
+    assert!(world.cause().unwrap().contains("did not end within 3600 s"));
+}
+
+#[test]
+fn repeating_every_action_changes_nothing() {
+    let mut world = World::restore(true).with(Faults { repeat: true, ..Faults::default() });
+    world.run();
+    assert_eq!(world.seen, STATES);
+}
+
+#[test]
+fn every_task_may_fail_once_and_every_leader_may_go() {
+    let mut plain = World::restore(false);
+    plain.run();
+    for at in 0..plain.begun.len() {
+        let fail = Some((at, Error::unavailable("down")));
+        let mut world = World::restore(false).with(Faults { fail, ..Faults::default() });
+        world.run();
+        assert_eq!(world.seen, STATES, "task {at}");
+        let mut world = World::restore(false).with(Faults { new_leader: Some(at), ..Faults::default() });
+        world.run();
+        assert_eq!(world.seen, STATES, "leader after {at}");
+    }
+}
+
+/// So many steps of the plan.
+fn steps(world: &mut World, count: usize) {
+    let left = std::cell::Cell::new(count);
+    world.run_until(|_| left.replace(left.get().saturating_sub(1)) == 0);
+}
+
+#[test]
+fn whenever_the_leader_goes_the_old_data_is_whole_or_the_new() {
+    let mut plain = World::restore(true);
+    let before = plain.state.databases.clone();
+    let old = tablets_of(&plain, "t");
+    let new: Vec<TabletId> = job(&plain).targets[0].table.tablets().map(|(_, tablet)| tablet.id).collect();
+    plain.run();
+    let mut ends = BTreeSet::new();
+    for at in 0.. {
+        // What the old leader had sent arrives at once, later or never: its next step, and its cancel, as its clock ran out.
+        for (late, cancels) in [(0, false), (0, true), (1, false), (1, true), (2, true), (4, true), (9, true)] {
+            let mut world = World::restore(true);
+            steps(&mut world, at);
+            if world.cleaned() {
+                let all = [("COMMIT", "CANCELLED"), ("COMMIT", "FINISHED"), ("COMMITTING", "FINISHED")];
+                assert_eq!(ends, BTreeSet::from(all));
+                return;
+            }
+            let held = world.name();
+            let mut sent = world.plan();
+            if cancels {
+                sent = common::cancel(world.job, &Error::timeout("late"), world.now_ms);
+            }
+            world.new_leader(if late == 0 { 0 } else { 3 * 86_400_000 });
+            steps(&mut world, late);
+            for action in sent {
+                if let Action::Propose(command) = action {
+                    // Refused where the record moved on.
+                    let _ = coffer_fe_meta::apply::apply(&mut world.state, &command);
+                }
+            }
+            world.run();
+            let (end, tablets) = (world.name(), tablets_of(&world, "t"));
+            let claimed = world.state.claimed_tablets();
+            if end == "CANCELLED" {
+                assert!(cancels, "{held}");
+                assert_eq!(world.state.databases, before, "{held}");
+                assert!(old.iter().all(|tablet| claimed.contains(tablet)) && !claimed.contains(&new[0]), "{held}");
+            } else {
+                assert_eq!((end, &tablets), ("FINISHED", &new), "{held}");
+                assert!(old.iter().all(|tablet| claimed.contains(tablet)), "{held}: in the recycle bin");
+            }
+            if held.starts_with("COMMIT") {
+                ends.insert((held, end));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_permanent_error_ends_the_job_and_the_old_data_stays() {
+    let mut plain = World::restore(true);
+    plain.run();
+    for (at, task) in plain.begun.iter().enumerate() {
+        let fail = Some((at, Error::no_space("disk is full")));
+        let mut world = World::restore(true).with(Faults { fail, ..Faults::default() });
+        let before = tablets_of(&world, "t");
+        world.run();
+        if matches!(task.key, Key::Release(_)) {
+            assert_eq!(world.seen.last(), Some(&"FINISHED"));
+        } else {
+            assert_eq!(world.cause().as_deref(), Some("disk is full"), "{task:?}");
+            assert_eq!(tablets_of(&world, "t"), before);
+        }
+    }
+}
+
+#[test]
+fn bytes_that_came_wrong_once_are_fetched_again() {
+    let mut plain = World::restore(false);
+    plain.run();
+    let at = plain.begun.iter().position(|task| matches!(task.key, Key::Download(_))).unwrap();
+    let fail = Some((at, Error::corrupt("bad bytes")));
+    let mut world = World::restore(false).with(Faults { fail, ..Faults::default() });
+    world.run();
+    assert_eq!(world.seen, STATES);
+}
+
+#[test]
+fn what_a_backend_lost_after_the_download_is_downloaded_again() {
+    let mut plain = World::restore(true);
+    plain.run();
+    let is_download = |task: &&crate::action::Task| matches!(task.key, Key::Download(_));
+    let first = plain.begun.iter().position(|task| matches!(task.key, Key::Activate(_))).unwrap();
+    let downloads = plain.begun.iter().filter(is_download).count();
+    for at in [first, first + 1] {
+        let backend = plain.begun[at].backend;
+        let fail = Some((at, Error::not_found("no tablet 7 on this backend: download it again")));
+        let mut world = World::restore(true).with(Faults { fail, ..Faults::default() });
+        world.run();
+        assert_eq!(world.seen[..5], STATES[..5]);
+        assert_eq!(world.seen[5..], ["DOWNLOADING", "COMMIT", "COMMITTING", "FINISHED"]);
+        let again: Vec<_> = world.begun.iter().filter(is_download).skip(downloads).map(|task| task.backend).collect();
+        assert_eq!(again, [backend], "only its own");
+    }
+    // A backend that cannot keep anything ends the job at last, and one that is lost meanwhile is done without.
+    let mut world = World::restore(true);
+    for _ in 0..crate::retry_policy::LOST_TRIES {
+        world.run_until(|world| {
+            world.name() == "COMMIT" && world.plan().iter().any(|action| matches!(action, Action::Start(_)))
+        });
+        world.faults.fail = Some((world.begun.len(), Error::not_found("no tablet 7")));
+        world.run_until(|world| world.faults.fail.is_none());
+    }
+    world.run();
+    assert_eq!(world.cause().as_deref(), Some("no tablet 7"));
+    let mut world = World::restore(false);
+    world.run_until(|world| world.name() == "COMMIT");
+    world.faults.fail = Some((world.begun.len(), Error::not_found("no tablet 7")));
+    world.run_until(|world| world.name() == "DOWNLOADING");
+    let lost = *world.health.keys().next().unwrap();
+    world.health.insert(lost, Health::Gone);
+    world.run();
+    assert_eq!(world.seen.last(), Some(&"FINISHED"));
+}
+
+fn down(for_ms: u64) -> Health {
+    Health::Down { for_ms, cause: "backend be1:9050 is not alive: refused".to_owned() }
+}
+
+/// Where the replicas of table `u` are.
+fn homes(world: &World) -> Vec<Vec<BackendId>> {
+    let tables = world.state.databases.values().flat_map(|db| db.tables.values());
+    tables
+        .filter(|table| table.name == "u")
+        .flat_map(|t| t.tablets().map(|(_, tablet)| tablet.replicas.clone()))
+        .collect()
+}
+
+#[test]
+fn a_backend_that_is_away_for_a_moment_is_waited_for() {
+    for stop in ["SNAPSHOTING", "DOWNLOADING", "COMMIT"] {
+        let mut world = World::restore(false);
+        world.run_until(|world| world.name() == stop);
+        let backend = *world.health.keys().next().unwrap();
+        world.health.insert(backend, down(1));
+        world.run_until(|world| world.plan().iter().all(|action| matches!(action, Action::WakeAt(_))));
+        assert_eq!(world.name(), stop, "all replicas must be complete");
+        world.health.insert(backend, Health::Up);
+        world.run();
+        assert_eq!(world.seen, STATES);
+        assert!(job(&world).moves.is_empty());
+    }
+}
+
+#[test]
+fn what_a_lost_backend_was_to_hold_goes_to_others() {
+    for lost in [Health::Gone, down(MOVE_AFTER_MS)] {
+        for stop in ["PENDING", "SNAPSHOTING", "DOWNLOADING"] {
+            let mut world = World::restore(false);
+            let backend = *world.health.keys().nth(1).unwrap();
+            world.run_until(|world| world.name() == stop);
+            world.health.insert(backend, lost.clone());
+            let before = world.begun.len();
+            world.run();
+            assert_eq!(world.seen, STATES, "{lost:?} in {stop}");
+            assert!(world.begun[before..].iter().all(|task| task.backend != Some(backend)));
+            let homes = homes(&world);
+            assert!(homes.iter().all(|replicas| replicas.len() == 2 && !replicas.contains(&backend)), "{homes:?}");
+        }
+    }
+}
+
+#[test]
+fn a_second_loss_moves_what_had_moved_and_finished_downloads_stay_done() {
+    let mut world = World::restore(false);
+    let backends: Vec<BackendId> = world.health.keys().copied().collect();
+    world.run_until(|world| world.begun.iter().any(|task| matches!(task.key, Key::Download(_))));
+    world.run_until(|world| !world.memory.downloaded.is_empty());
+    world.health.insert(backends[0], Health::Gone);
+    world.run_until(|world| job(world).moves.len() == 1);
+    world.health.insert(backends[0], Health::Up);
+    world.health.insert(backends[1], Health::Gone);
+    world.memory = Memory::default();
+    world.run();
+    assert_eq!(world.seen, STATES);
+    assert!(homes(&world).iter().all(|replicas| !replicas.contains(&backends[1]) && replicas.len() == 2));
+}
+
+#[test]
+fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
+    let downloading = || {
+        let mut world = World::restore(false);
+        world.run_until(|world| world.name() == "DOWNLOADING");
+        let backends: Vec<BackendId> = world.health.keys().copied().collect();
+        (world, backends)
+    };
+    let (mut world, backends) = downloading();
+    world.cut_off.insert(backends[0]);
+    world.run();
+    assert_eq!(world.seen, STATES);
+    assert!(homes(&world).iter().all(|replicas| replicas.len() == 2 && !replicas.contains(&backends[0])));
+    // Nobody else could take its replicas: the others must do.
+    let (mut world, _) = downloading();
+    world.cut_off.insert(backends[0]);
+    world.state.backends.get_mut(&backends[2]).unwrap().decommissioned = true;
+    world.run();
+    assert_eq!(world.seen, STATES);
+    assert!(homes(&world).iter().any(|replicas| replicas == &[backends[1]]), "{:?}", homes(&world));
+    // Unless these are away for a moment.
+    let (mut world, _) = downloading();
+    world.cut_off.insert(backends[0]);
+    world.state.backends.get_mut(&backends[2]).unwrap().decommissioned = true;
+    world.health.insert(backends[1], down(1));
+    let until = world.now_ms + 3_600_000;
+    world.run_until(|world| world.now_ms > until);
+    assert_eq!((world.name(), job(&world).moves.len()), ("DOWNLOADING", 0));
+    // Where all are cut off, none is better than the other, whoever noticed it first.
+    let (mut world, _) = downloading();
+    world.cut_off.extend(&backends);
+    world.memory.vain.failed(backends[0], &Error::unavailable("refused"), world.now_ms);
+    world.now_ms += 300_000;
+    let until = world.now_ms + 2 * 3_600_000;
+    world.run_until(|world| world.now_ms > until);
+    assert_eq!((world.name(), job(&world).moves.len()), ("DOWNLOADING", 0));
+    world.cut_off.clear();
+    world.run();
+    assert_eq!(world.seen, STATES);
+}
+
+#[test]
+fn a_backend_that_is_to_leave_takes_nothing_over() {
+    for leaving in [false, true] {
+        let mut world = World::restore(false);
+        let backends: Vec<BackendId> = world.health.keys().copied().collect();
+        for backend in &backends[1..] {
+            world.state.backends.get_mut(backend).unwrap().decommissioned = leaving;
+        }
+        world.run_until(|world| world.name() == "DOWNLOADING");
+        world.health.insert(backends[0], Health::Gone);
+        world.run_until(|world| !job(world).moves.is_empty());
+        assert_eq!(job(&world).moves[0].to.is_empty(), leaving);
+        world.run();
+        assert_eq!(world.seen, STATES);
+    }
+}
+
+#[test]
+fn without_another_backend_the_replicas_that_are_left_must_do_and_the_last_one_names_its_tablet() {
+    for stop in ["DOWNLOADING", "COMMIT"] {
+        let mut world = World::restore(false);
+        let backends: Vec<BackendId> = world.health.keys().copied().collect();
+        world.run_until(|world| world.name() == stop);
+        world.health.insert(backends[0], down(GIVE_UP_AFTER_MS));
+        world.health.insert(backends[2], down(GIVE_UP_AFTER_MS));
+        world.run();
+        assert_eq!(world.seen, STATES, "{stop}");
+        assert!(homes(&world).iter().all(|replicas| replicas == &[backends[1]]), "{:?}", homes(&world));
+
+        let mut world = World::restore(false);
+        world.run_until(|world| world.name() == stop);
+        let health: Vec<BackendId> = backends[..2].to_vec();
+        world.health.extend(health.iter().map(|backend| (*backend, down(GIVE_UP_AFTER_MS))));
+        world.run();
+        if stop == "COMMIT" {
+            let cause = world.cause().unwrap();
+            assert!(cause.starts_with("no replica of tablet") && cause.contains("refused"), "{cause}");
+            assert_eq!(names(&world), ["t"]);
+        } else {
+            assert_eq!(world.seen, STATES);
+        }
+    }
+}
+
+#[test]
+fn the_timeout_ends_the_job_in_every_state_before_the_switch() {
+    for stop in &STATES[..5] {
+        let mut world = World::restore(false);
+        world.run_until(|world| world.name() == *stop);
+        world.now_ms += 86_400_000;
+        world.run();
+        assert!(world.cause().unwrap().contains("did not end within 86400 s"), "{stop}");
+        assert_eq!((names(&world), world.cleaned()), (vec!["t".to_owned()], true));
+    }
+    let mut world = World::restore(false);
+    world.run_until(|world| world.name() == "COMMITTING");
+    world.now_ms += 86_400_000;
+    world.run();
+    assert_eq!(world.seen.last(), Some(&"FINISHED"));
+}
+
+#[test]
+fn a_cancel_in_every_state_before_the_switch_leaves_no_claim_and_the_old_table() {
+    for over in [false, true] {
+        for stop in &STATES[..5] {
+            let mut world = World::restore(over);
+            let before = world.state.databases.clone();
+            world.run_until(|world| world.name() == *stop);
+            let cancel = common::cancel(world.job, &Error::cancelled("user cancelled"), 9);
+            let Some(Action::Propose(command)) = cancel.into_iter().next() else { panic!("{stop}") };
+            coffer_fe_meta::apply::apply(&mut world.state, &command).into_result().unwrap();
+            assert_eq!(world.name(), "CANCELLED");
+            world.run();
+            assert_eq!(world.cause().as_deref(), Some("user cancelled"), "{stop}");
+            assert!(world.cleaned());
+            let released = world.begun.iter().filter(|task| matches!(task.key, Key::Release(_))).count();
+            assert_eq!(released, world.health.len(), "{stop}");
+            assert_eq!(world.state.databases, before, "{stop}");
+            let mut new = job(&world).targets.iter().flat_map(|target| target.table.tablets());
+            let claimed = world.state.claimed_tablets();
+            assert!(new.all(|(_, tablet)| !claimed.contains(&tablet.id)), "{stop}");
+        }
+    }
+}
+
+#[test]
+fn parts_are_bounded_by_tablets_and_by_schemas() {
+    let world = World::restore(false);
+    let mut job = job(&world).clone();
+    let backend = *world.health.keys().next().unwrap();
+    let partition = job.targets[0].table.partitions.values_mut().next().unwrap();
+    let tablet = |id| coffer_fe_meta::catalog::table::Tablet { id: TabletId(id), replicas: vec![backend] };
+    partition.tablets = (0..1_001).map(tablet).collect();
+    let sizes = |job: &RestoreJob| parts(job).iter().map(|part| part.tablets.len()).collect::<Vec<_>>();
+    assert_eq!(sizes(&job), [500, 500, 1]);
+    job.targets[0].table.schema.columns[0].comment = "x".repeat(SCHEMA_BYTES / 3);
+    assert_eq!(sizes(&job)[..2], [2, 2]);
+    job.targets[0].table.schema.columns[0].comment = "x".repeat(SCHEMA_BYTES * 2);
+    assert_eq!(sizes(&job)[0], 1);
+}
+
+#[test]
+fn a_backend_has_four_downloads_at_a_time() {
+    let mut world = World::restore(false);
+    world.run_until(|world| world.name() == "DOWNLOADING");
+    let backend = *world.health.keys().next().unwrap();
+    let job = world.state.restores.get_mut(&world.job).unwrap();
+    let partition = job.targets[0].table.partitions.values_mut().next().unwrap();
+    let tablet = |id| coffer_fe_meta::catalog::table::Tablet { id: TabletId(id), replicas: vec![backend] };
+    partition.tablets = (0..5_000).map(tablet).collect();
+    world.memory = Memory::default();
+    let begun = world.plan().into_iter().filter(|action| matches!(action, Action::Start(_))).count();
+    assert_eq!(begun, 4, "of ten parts");
+}

@@ -1,0 +1,399 @@
+//! Drives jobs while this frontend leads: plan, carry out, wait for something to happen, plan again.
+//!
+//! One tokio task per job that is not cleaned up. It is woken by a change of its record, by the end of one of its tasks,
+//! by a backend that comes or goes, and by the time its plan named; there is no tick. A plan that proposes is followed by
+//! the next plan at once, so a job without data is through all states in the time of six log entries.
+//!
+//! Losing the leadership ends all drivers; their tasks are cancelled on the backends, and the next leader starts them
+//! again.
+
+use super::clock::Clock;
+use super::failpoint;
+use super::runner::Runner;
+use crate::action::{Action, Event, Key};
+use crate::cluster_status::{Facts, Health};
+use crate::runtime_state::Memory;
+use crate::{backup, restore, snapshot};
+use coffer_fe_cluster::backends::Presence;
+use coffer_fe_meta::catalog::job::{BackupJob, BackupState, RestoreState, Sweep, UploadPart};
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::feature_version;
+use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::Leadership;
+use coffer_proto::ids::JobId;
+use coffer_stdx::shutdown::Shutdown;
+use coffer_stdx::time::now_ms;
+use coffer_stdx::{Error, ErrorKind};
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
+use tokio_util::sync::CancellationToken;
+
+/// Before a plan whose proposal failed is made again.
+const REPLAN_AFTER: Duration = Duration::from_millis(500);
+/// Before a clean-up that could not be recorded is proposed again.
+const SWEEP_RETRY_MS: u64 = 10_000;
+
+/// Start and stop drivers with leadership, until shutdown.
+pub(crate) async fn supervise(runner: Runner, shutdown: Shutdown) {
+    let mut applied = runner.meta.applied();
+    let mut leadership = runner.meta.leadership();
+    let mut now = Leadership::default();
+    let mut token = shutdown.token();
+    let mut driven: BTreeMap<JobId, tokio::task::JoinHandle<()>> = BTreeMap::new();
+    loop {
+        applied.borrow_and_update();
+        let leading = *leadership.borrow_and_update();
+        if leading != now {
+            token.cancel();
+            token = shutdown.token();
+            driven.clear();
+            now = leading;
+        }
+        let mut next_sweep = None;
+        if now.leading {
+            let due;
+            (due, next_sweep) = runner.meta.view(|state| sweeps(state, now_ms()));
+            for job in due {
+                // What is refused now is tried when something happens or time is up again.
+                if let Err(error) = runner.meta.propose(Command::Sweep { job }).await {
+                    tracing::warn!(job = job.0, %error, "could not clean up again after a cancelled backup");
+                    next_sweep = Some(now_ms() + SWEEP_RETRY_MS);
+                }
+            }
+            driven.retain(|_, driver| !driver.is_finished());
+            for job in runner.meta.view(open_jobs) {
+                driven.entry(job).or_insert_with(|| drive_one(&runner, job, &token, &shutdown));
+            }
+        }
+        tokio::select! {
+            changed = applied.changed() => if changed.is_err() { break },
+            changed = leadership.changed() => if changed.is_err() { break },
+            () = shutdown.begun() => break,
+            () = sleep_until(next_sweep) => (),
+        }
+    }
+    token.cancel();
+}
+
+/// By the machine's clock; for ever without a time.
+async fn sleep_until(at_ms: Option<u64>) {
+    match at_ms {
+        Some(at) => tokio::time::sleep(Duration::from_millis(at.saturating_sub(now_ms()))).await,
+        None => std::future::pending().await,
+    }
+}
+
+fn drive_one(
+    runner: &Runner,
+    job: JobId,
+    token: &CancellationToken,
+    shutdown: &Shutdown,
+) -> tokio::task::JoinHandle<()> {
+    let runner = Runner { clock: Clock::start(), ..runner.clone() };
+    let (driver, token) = (Driver::new(runner.clone(), job), token.clone());
+    let (board, contents) = (runner.board.clone(), runner.contents.clone());
+    shutdown.spawn(async move {
+        token.run_until_cancelled(driver.run()).await;
+        board.forget(job);
+        contents.forget(job);
+    })
+}
+
+/// When the next cancelled backup is due to be cleaned up again, and those that are, by the machine's clock.
+fn sweeps(state: &State, now_ms: u64) -> (Vec<JobId>, Option<u64>) {
+    let planned = state.backups.values().filter(|job| job.cleaned).filter_map(|job| match job.sweep {
+        Sweep::At(at) => Some((job.id, at)),
+        Sweep::No | Sweep::Over => None,
+    });
+    let (due, later): (Vec<_>, Vec<_>) = planned.partition(|(_, at)| *at <= now_ms);
+    (due.into_iter().map(|(job, _)| job).collect(), later.into_iter().map(|(_, at)| at).min())
+}
+
+/// Jobs that still need a driver.
+fn open_jobs(state: &State) -> Vec<JobId> {
+    state.jobs().filter(|job| !job.is_cleaned()).map(JobRef::id).collect()
+}
+
+/// What of a job's record a plan depends on, short: state, tasks recorded as done, whether it is cleaned up.
+type Stamp = (u8, usize, bool);
+
+fn stamp(state: &State, job: JobId) -> Option<Stamp> {
+    match state.job(job)? {
+        JobRef::Backup(job) => {
+            let done = match &job.state {
+                BackupState::Uploading { parts } => {
+                    parts.values().filter(|part| part.done.is_some()).count() + parts.len()
+                }
+                _ => 0,
+            };
+            Some((job.state.step(), done, job.cleaned))
+        }
+        JobRef::Restore(job) => {
+            let done = match &job.state {
+                RestoreState::Downloading { done } => done.len(),
+                RestoreState::Commit => state.unsettled(job),
+                _ => 0,
+            };
+            Some((job.state.step(), done + job.moves.len(), job.cleaned))
+        }
+    }
+}
+
+struct Driver {
+    runner: Runner,
+    job: JobId,
+    memory: Memory,
+    running: JoinSet<Event>,
+    handles: HashMap<Key, AbortHandle>,
+    keys: HashMap<Id, Key>,
+    began_ms: u64,
+    spent_ms: u64,
+}
+
+impl Driver {
+    fn new(runner: Runner, job: JobId) -> Driver {
+        let spent = |state: &State| state.job(job).map(JobRef::used_ms);
+        Driver {
+            spent_ms: runner.meta.view(spent).unwrap_or_default(),
+            began_ms: runner.clock.now_ms(),
+            runner,
+            job,
+            memory: Memory::default(),
+            running: JoinSet::new(),
+            handles: HashMap::new(),
+            keys: HashMap::new(),
+        }
+    }
+
+    /// Refuse a backup whose description no restore would read, before any of it is made. That goes through all of its
+    /// objects, so it is done once, and beside everything that looks at the catalog.
+    async fn check(&mut self) {
+        let pending = |job: &&BackupJob| job.state == BackupState::Pending;
+        let found = self.runner.meta.view(|state| state.backups.get(&self.job).filter(pending).cloned());
+        let Some(job) = found else { return };
+        let checked = tokio::task::spawn_blocking(move || snapshot::check_size(&job)).await;
+        let ended = |error| Error::bug(format!("the check of the job's objects ended without a result: {error}"));
+        self.memory.fatal = checked.map_err(ended).and_then(|size| size).err();
+    }
+
+    /// What running transfers have moved, and whether anybody could.
+    fn heed(&mut self, facts: &Facts) {
+        if facts.repository_away {
+            self.memory.repository_away();
+        }
+        for key in self.handles.keys().filter(|key| matches!(key, Key::Upload(_) | Key::Download(_))) {
+            self.memory.stored(*key, self.runner.board.files_done(self.job, *key));
+        }
+    }
+
+    async fn run(mut self) {
+        self.check().await;
+        let mut applied = self.runner.meta.applied();
+        let mut changes = self.runner.backends.changes();
+        loop {
+            self.held(failpoint::BEFORE).await;
+            applied.borrow_and_update();
+            changes.borrow_and_update();
+            let facts = self.facts();
+            self.heed(&facts);
+            let Some((actions, seen)) = self.plan(&facts) else { return };
+            let Some(wake_ms) = self.carry_out(actions, seen).await else { continue };
+            self.held(failpoint::BEGUN).await;
+            let (meta, job) = (self.runner.meta.clone(), self.job);
+            let moved_on = move || meta.view(|state| stamp(state, job)) != Some(seen);
+            let sleep = Duration::from_millis(wake_ms.saturating_sub(self.runner.clock.now_ms()));
+            tokio::select! {
+                Some(ended) = self.running.join_next_with_id(), if !self.running.is_empty() => {
+                    self.ended(ended);
+                    while let Some(ended) = self.running.try_join_next_with_id() {
+                        self.ended(ended);
+                    }
+                }
+                () = changed(&mut applied, moved_on) => (),
+                _ = changes.changed() => (),
+                () = tokio::time::sleep(sleep) => (),
+            }
+        }
+    }
+
+    async fn held(&self, when: &str) {
+        let (meta, job) = (&self.runner.meta, self.job);
+        failpoint::wait(&self.runner.config.job_hold_dir, when, || {
+            meta.view(|state| state.job(job).map(JobRef::state_name))
+        })
+        .await;
+    }
+
+    /// `None` when the job needs no driver any more.
+    fn plan(&self, facts: &Facts) -> Option<(Vec<Action>, Stamp)> {
+        self.runner.meta.view(|state| {
+            let (actions, moved) = match state.job(self.job).filter(|job| !job.is_cleaned())? {
+                JobRef::Backup(job) => {
+                    let moved = match &job.state {
+                        BackupState::Uploading { parts } => {
+                            // What is stored counts, recorded or not yet.
+                            let done = |(number, part): (&u32, &UploadPart)| {
+                                part.done.as_ref().or(self.memory.uploaded.get(number)).map(|done| done.data_bytes)
+                            };
+                            Some(parts.iter().filter_map(done).sum())
+                        }
+                        _ => None,
+                    };
+                    (backup::plan(job, &self.memory, facts), moved)
+                }
+                JobRef::Restore(job) => {
+                    let moved = matches!(job.state, RestoreState::Downloading { .. })
+                        .then(|| self.memory.downloaded.values().sum());
+                    (restore::plan(job, &self.memory, facts), moved)
+                }
+            };
+            self.runner.board.publish(self.job, &self.memory, moved);
+            Some((actions, stamp(state, self.job)?))
+        })
+    }
+
+    fn facts(&self) -> Facts {
+        let (backends, unsettled, repository, mixed) = self.runner.meta.view(|state| {
+            let committing = state.restores.get(&self.job).filter(|job| job.state == RestoreState::Commit);
+            let backends: Vec<_> = state.backends.values().cloned().collect();
+            let repository = state.job(self.job).map(JobRef::repository);
+            (
+                backends,
+                committing.map_or(0, |job| state.unsettled(job)),
+                repository,
+                state.rules < feature_version::WHOLE_BIN,
+            )
+        });
+        let repository_away = repository.is_some_and(|id| self.runner.backends.repository_fault(id).is_some());
+        let health =
+            |backend: &coffer_fe_meta::catalog::cluster::Backend| match self.runner.backends.presence(backend.id) {
+                Presence::Up => Health::Up,
+                presence => {
+                    let for_ms = match presence {
+                        Presence::Down { since } => since.as_millis() as u64,
+                        Presence::Up | Presence::Unknown => 0,
+                    };
+                    let why = self.runner.backends.status(backend.id).map(|status| status.error).unwrap_or_default();
+                    Health::Down { for_ms, cause: format!("backend {} is not alive: {why}", backend.address()) }
+                }
+            };
+        let now_ms = self.runner.clock.now_ms();
+        let leaving = backends.iter().filter(|backend| backend.decommissioned).map(|backend| backend.id).collect();
+        let backends = backends.iter().map(|backend| (backend.id, health(backend))).collect();
+        Facts {
+            now_ms,
+            began_ms: self.began_ms,
+            spent_ms: self.spent_ms,
+            mixed,
+            repository_away,
+            unsettled,
+            backends,
+            leaving,
+        }
+    }
+
+    /// When to plan again at the latest; `None`: at once.
+    async fn carry_out(&mut self, actions: Vec<Action>, seen: Stamp) -> Option<u64> {
+        let mut wake = self.runner.clock.now_ms() + 3_600_000;
+        let mut proposed = false;
+        for action in actions {
+            match action {
+                Action::Propose(command) => {
+                    proposed = true;
+                    note(self.job, &command);
+                    let cleaned = matches!(command, Command::JobCleaned { .. });
+                    if let Err(error) = self.runner.meta.propose(command).await {
+                        self.refused(&error, seen).await;
+                        return None;
+                    }
+                    if cleaned {
+                        // Should it be cleaned up once more, all of that is to be done again.
+                        self.memory = Memory::default();
+                    }
+                }
+                Action::Start(task) => {
+                    self.memory.started(&task);
+                    let key = task.key;
+                    let handle = self.running.spawn(self.runner.clone().perform(self.job, task));
+                    self.keys.insert(handle.id(), key);
+                    self.handles.insert(key, handle);
+                }
+                Action::Stop(key) => {
+                    if let Some(handle) = self.handles.remove(&key) {
+                        handle.abort();
+                    }
+                    self.memory.stopped(key);
+                }
+                Action::WakeAt(at) => wake = wake.min(at),
+            }
+        }
+        // What was started is shown at once: the next plan may be as far away as the end of a long transfer.
+        self.runner.board.publish(self.job, &self.memory, None);
+        (!proposed).then_some(wake)
+    }
+
+    /// A step was not taken. When the record moved on, by CANCEL for instance, the next plan sees it; a refusal of the
+    /// record as it was is the end of the job.
+    async fn refused(&mut self, error: &Error, seen: Stamp) {
+        let moved_on = self.runner.meta.view(|state| stamp(state, self.job)) != Some(seen);
+        tracing::warn!(job = self.job.0, %error, moved_on, "a step of a job was not taken");
+        if moved_on {
+            return;
+        }
+        if !error.kind().is_transient() && error.kind() != ErrorKind::Cancelled {
+            self.memory.fatal.get_or_insert_with(|| error.clone());
+        }
+        tokio::time::sleep(REPLAN_AFTER).await;
+    }
+
+    fn ended(&mut self, ended: Result<(Id, Event), JoinError>) {
+        let (id, outcome) = match ended {
+            Ok((id, event)) => (id, Ok(event)),
+            Err(error) => (error.id(), Err(error)),
+        };
+        let Some(key) = self.keys.remove(&id) else { return };
+        // A stopped task may have been started again since.
+        if self.handles.get(&key).is_none_or(|handle| handle.id() != id) {
+            return;
+        }
+        self.handles.remove(&key);
+        self.memory.stored(key, self.runner.board.files_done(self.job, key));
+        let event = outcome.unwrap_or_else(|error| Event {
+            key,
+            now_ms: self.runner.clock.now_ms(),
+            outcome: Err(Error::bug(format!("task {key} ended without a result: {error}"))),
+        });
+        self.memory.observe(event);
+    }
+}
+
+/// What a job goes through, for the log.
+fn note(job: JobId, command: &Command) {
+    match command {
+        Command::AdvanceBackup { from, to, .. } => tracing::info!(job = job.0, %from, to = to.name(), "backup goes on"),
+        Command::AdvanceRestore { from, to, .. } => tracing::info!(job = job.0, %from, ?to, "restore goes on"),
+        Command::CancelJob { error, .. } => {
+            tracing::warn!(job = job.0, kind = %error.kind, error = %error.message, "a job fails");
+        }
+        Command::JobCleaned { .. } => tracing::info!(job = job.0, "nothing is left of a job but its record"),
+        other => tracing::debug!(job = job.0, ?other, "a job records progress"),
+    }
+}
+
+/// Wait until entries were applied and `differs` holds.
+async fn changed(applied: &mut tokio::sync::watch::Receiver<u64>, differs: impl Fn() -> bool) {
+    loop {
+        if applied.changed().await.is_err() {
+            // The state machine is gone; shutdown follows.
+            std::future::pending::<()>().await;
+        }
+        if differs() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

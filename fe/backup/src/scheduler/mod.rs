@@ -1,0 +1,7 @@
+//! Runs jobs on the leader. The driver calls the planners after each event, and the runner executes their tasks.
+
+pub(crate) mod clock;
+pub(crate) mod driver;
+pub(crate) mod failpoint;
+pub(crate) mod manifest_index;
+pub(crate) mod runner;

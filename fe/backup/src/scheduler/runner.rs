@@ -1,0 +1,427 @@
+//! Carries out the tasks of jobs: sends work to backends, writes the metadata of snapshots. Every task may be repeated.
+//!
+//! What a task needs to know is read from the replicated state when it starts, so that a retry sees new credentials and
+//! brokers that came back. One that fails for want of the right credentials is such a retry when there are new ones by then.
+
+use super::clock::Clock;
+use super::manifest_index::Contents;
+use crate::action::{Event, Fact, Key, Task};
+use crate::progress::ProgressBoard;
+use crate::retry_policy::with_new_keys;
+use crate::snapshot;
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_meta::catalog::job::{BackupJob, BackupState, ManifestPart, RestoreJob};
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::command::Counts;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::Meta;
+use coffer_proto::ids::{BackendId, JobId, PartitionId, RepositoryId, TabletId};
+use coffer_proto::v1::task::Work;
+use coffer_proto::v1::task_result::Output;
+use coffer_proto::{status, v1};
+use coffer_repo::{PackPrefix, Repository, SnapshotId};
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::LocalAccess;
+use coffer_table::schema::RestoreSchema;
+use futures::future::join_all;
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::Instrument;
+
+/// How long writing or removing what describes a snapshot may take before it is tried again.
+const REPOSITORY_WITHIN: Duration = Duration::from_secs(300);
+/// For so long a write may go on in a broker after whoever asked for it is gone; an object appears at its end.
+const LAST_WRITES: Duration = Duration::from_millis(1_500);
+
+/// What tasks run with. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Runner {
+    pub(crate) meta: Meta,
+    pub(crate) backends: Backends,
+    pub(crate) config: Arc<Config>,
+    pub(crate) board: ProgressBoard,
+    pub(crate) contents: Contents,
+    pub(crate) clock: Clock,
+}
+
+impl Runner {
+    /// Run a task to its end.
+    pub(crate) async fn perform(self, job: JobId, task: Task) -> Event {
+        let key = task.key;
+        let name = key.name_of(job);
+        let known = self.properties(job);
+        let outcome = self.run(job, task).instrument(tracing::error_span!("task", job = job.0, task = name)).await;
+        let outcome = outcome.map_err(|error| match self.properties(job) == known {
+            true => error,
+            false => with_new_keys(error),
+        });
+        if let Err(error) = &outcome {
+            tracing::warn!(job = job.0, task = name, %error, "a task of a job failed");
+        }
+        Event { key, now_ms: self.clock.now_ms(), outcome }
+    }
+
+    async fn run(&self, job: JobId, task: Task) -> Result<Fact> {
+        match (task.key, task.backend) {
+            (Key::Snapshot(backend), _) => self.snapshot(job, backend, &task).await,
+            (Key::Upload(part), Some(backend)) => self.upload(job, backend, part, &task).await,
+            (Key::Unlink(_), _) => self.unlink(job, &task).await,
+            (Key::Prepare(backend), _) => self.prepare(job, backend, &task).await,
+            (Key::Download(part), Some(backend)) => self.download(job, backend, part, &task).await,
+            (Key::Activate(backend), _) => self.activate(job, backend, &task).await,
+            (Key::Release(backend), _) => {
+                let running = ["snapshot", "upload", "unlink", "prepare", "download", "activate"];
+                self.backends.settled(backend, &running.map(|kind| format!("{kind}/{job}/"))).await;
+                let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
+                let id = format!("release/{job}/{}", self.backends.unique());
+                self.send(job, (task.key, backend), id, work).await.map(|_| Fact::Done)
+            }
+            (Key::Meta, _) => within(self.write_meta(job)).await.map(Fact::Meta),
+            (Key::Info, _) => within(self.write_info(job)).await.map(|_| Fact::Done),
+            (Key::Leftovers, _) => within(self.remove_leftovers(job)).await.map(|()| Fact::Done),
+            (Key::Upload(_) | Key::Download(_), None) => Err(Error::bug("a task for no backend")),
+        }
+    }
+
+    async fn send(
+        &self,
+        job: JobId,
+        (key, backend): (Key, BackendId),
+        id: String,
+        work: Work,
+    ) -> Result<Option<Output>> {
+        let report = |progress: &v1::Progress| self.board.report(job, key, progress);
+        self.backends.run_with_progress(backend, id, work, report).await
+    }
+
+    /// The properties of the job's repository, as they are now.
+    fn properties(&self, job: JobId) -> Option<BTreeMap<String, String>> {
+        self.meta.view(|state| {
+            let repository = state.job(job)?.repository();
+            state.repositories.get(&repository).map(|repository| repository.properties.clone())
+        })
+    }
+
+    fn backup(&self, job: JobId) -> Result<BackupJob> {
+        self.meta.view(|state| state.backups.get(&job).cloned()).ok_or_else(|| gone(job))
+    }
+
+    fn restore<R>(&self, job: JobId, look: impl FnOnce(&RestoreJob) -> R) -> Result<R> {
+        self.meta.view(|state| state.restores.get(&job).map(look)).ok_or_else(|| gone(job))
+    }
+
+    /// How `backend` (or this process) reaches a repository for a task, and the name of that repository in its paths.
+    fn storage(
+        &self,
+        (job, key): (JobId, Key),
+        repository: RepositoryId,
+        backend: Option<BackendId>,
+    ) -> Result<(v1::StorageSpec, String)> {
+        let part = if let Key::Upload(part) | Key::Download(part) = key { part } else { 0 };
+        self.meta.view(|state| {
+            let found = state.repositories.get(&repository);
+            let found = found.ok_or_else(|| Error::not_found(format!("Repository {repository} does not exist")))?;
+            let host = backend.and_then(|id| state.backends.get(&id)).map_or(self.config.host.as_str(), |b| &b.host);
+            // Parts are numbered through all backends.
+            let spec = self.backends.storage(state, found, (host, u64::from(part)))?;
+            // Every request to a broker says so, also those of the backend.
+            let spec = v1::StorageSpec { job_id: job.0, task_id: key.name_of(job), ..spec };
+            Ok((spec, found.remote_name.clone()))
+        })
+    }
+
+    async fn open(&self, task: (JobId, Key), repository: RepositoryId) -> Result<Repository> {
+        let (mut spec, name) = self.storage(task, repository, None)?;
+        let access = LocalAccess { roots: self.config.local_roots.clone(), conf_dir: self.config.conf_dir.clone() };
+        // A leader that was frozen must not write by what it remembers; brokers refuse it when it freezes after this.
+        self.meta.barrier().await?;
+        spec.leader = Some(self.meta.mark()?);
+        let store = coffer_store::open_aside(&spec, &access).await?;
+        match task.1 {
+            // A job waits until its timeout; a clean-up has none.
+            Key::Leftovers => Repository::open(store, &name).await,
+            _ => Repository::reopen(store, &name).await,
+        }
+    }
+
+    async fn snapshot(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
+        let tablets =
+            task.tablets.iter().map(|(tablet, version)| v1::TabletVersion { tablet_id: tablet.0, version: *version });
+        let work = Work::MakeSnapshot(v1::MakeSnapshot { job_id: job.0, tablets: tablets.collect() });
+        // Each try has other tablets, hence an id of its own.
+        let id = format!("snapshot/{job}/{}", self.backends.unique());
+        match self.send(job, (task.key, backend), id, work).await? {
+            Some(Output::Snapshot(made)) => {
+                let size = |size: &v1::TabletSize| {
+                    (TabletId(size.tablet_id), Counts { bytes: size.bytes, files: size.files, rows: size.rows })
+                };
+                let mut sizes: BTreeMap<TabletId, Counts> = made.sizes.iter().map(size).collect();
+                let failures = failures(made.failures);
+                if sizes.is_empty()
+                    && let Some(first) = first_made(task, &failures)
+                {
+                    // An older build tells the sums alone.
+                    sizes.insert(first, Counts { bytes: made.bytes, files: made.files, rows: made.rows });
+                }
+                Ok(Fact::Made { failures, sizes })
+            }
+            other => Err(unexpected(backend, "MakeSnapshot", other.as_ref())),
+        }
+    }
+
+    async fn upload(&self, job: JobId, backend: BackendId, part: u32, task: &Task) -> Result<Fact> {
+        let find = |state: &coffer_fe_meta::state::State| {
+            let job = state.backups.get(&job)?;
+            Some((job.repository, job.label.clone(), job.timestamp.clone(), job.pack_prefix.clone()))
+        };
+        let (repository, label, timestamp, pack_prefix) = self.meta.view(find).ok_or_else(|| gone(job))?;
+        let (storage, name) = self.storage((job, task.key), repository, Some(backend))?;
+        let work = Work::Upload(v1::UploadSnapshot {
+            job_id: job.0,
+            storage: Some(storage),
+            repository: name,
+            label,
+            timestamp,
+            part,
+            tablet_ids: task.tablets.iter().map(|(tablet, _)| tablet.0).collect(),
+            pack_target_bytes: coffer_repo::plan::DEFAULT_TARGET_BYTES,
+            pack_prefix,
+        });
+        match self.send(job, (task.key, backend), format!("upload/{job}/{part}"), work).await? {
+            Some(Output::Uploaded(done)) => Ok(Fact::Uploaded(ManifestPart {
+                name: done.manifest,
+                bytes: done.manifest_bytes,
+                tablets: done.tablets,
+                data_bytes: done.bytes,
+                files: done.blobs,
+            })),
+            other => Err(unexpected(backend, "UploadSnapshot", other.as_ref())),
+        }
+    }
+
+    /// On every living backend that may have the links. What fails, or is away, is released at the end of the job.
+    async fn unlink(&self, job: JobId, task: &Task) -> Result<Fact> {
+        let wanted: HashSet<TabletId> = task.tablets.iter().map(|(tablet, _)| *tablet).collect();
+        let mut holders: BTreeMap<BackendId, Vec<u64>> = BTreeMap::new();
+        self.meta.view(|state| {
+            let tables = state.backups.get(&job).into_iter().flat_map(|job| &job.tables);
+            for (_, tablet) in tables.flat_map(Table::tablets).filter(|(_, tablet)| wanted.contains(&tablet.id)) {
+                tablet.replicas.iter().for_each(|backend| holders.entry(*backend).or_default().push(tablet.id.0));
+            }
+        });
+        holders.retain(|backend, _| self.backends.alive(*backend));
+        let calls = holders.into_iter().map(|(backend, tablet_ids)| {
+            let work = Work::Unlink(v1::UnlinkSnapshots { job_id: job.0, tablet_ids });
+            self.backends.run(backend, task.key.name_of(job), work)
+        });
+        for error in join_all(calls).await.into_iter().filter_map(Result::err) {
+            tracing::debug!(job = job.0, %error, "links of an uploaded part stay for now");
+        }
+        Ok(Fact::Done)
+    }
+
+    async fn prepare(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
+        // Where sizes are not known, no more is asked for than the directories: each download looks for room by itself.
+        let share = |job: &RestoreJob| job.shares.iter().find(|(to, _)| *to == backend).map_or(0, |(_, bytes)| *bytes);
+        let bytes = self.restore(job, share)?;
+        let work =
+            Work::PrepareRestore(v1::PrepareRestore { job_id: job.0, bytes, tablets: task.tablets.len() as u64 });
+        self.send(job, (task.key, backend), format!("prepare/{job}/{backend}"), work).await.map(|_| Fact::Done)
+    }
+
+    async fn download(&self, job: JobId, backend: BackendId, part: u32, task: &Task) -> Result<Fact> {
+        let (repository, repeats, mut work) = self.meta.view(|state| {
+            let job = state.restores.get(&job).ok_or_else(|| gone(job))?;
+            let tablets = restore_tablets(state, job, &task.tablets)?;
+            let work = v1::DownloadTablets {
+                job_id: job.id.0,
+                storage: None,
+                repository: String::new(),
+                label: job.label.clone(),
+                timestamp: job.timestamp.clone(),
+                manifests: job.manifests.clone(),
+                tablets,
+            };
+            Ok::<_, Error>((job.repository, job.repeats, work))
+        })?;
+        let snapshot = SnapshotId::new(&work.label, &work.timestamp)?;
+        let sources = work.tablets.iter().map(|tablet| TabletId(tablet.source_tablet_id));
+        let parts = (&snapshot, work.manifests.as_slice());
+        work.manifests = self.contents.needed(job, parts, sources, self.open((job, task.key), repository)).await?;
+        let (storage, name) = self.storage((job, task.key), repository, Some(backend))?;
+        (work.storage, work.repository) = (Some(storage), name);
+        // A backend gives the result of a task that it did once more under the same id. It must look again for what it lost.
+        let again = if repeats == 0 { String::new() } else { format!("/{repeats}") };
+        let id = format!("download/{job}/{part}{again}");
+        match self.send(job, (task.key, backend), id, Work::Download(work)).await? {
+            Some(Output::Downloaded(done)) => Ok(Fact::Downloaded(done.bytes)),
+            other => Err(unexpected(backend, "DownloadTablets", other.as_ref())),
+        }
+    }
+
+    async fn activate(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
+        let tablet_ids = task.tablets.iter().map(|(tablet, _)| tablet.0).collect();
+        let work = Work::Activate(v1::ActivateTablets { job_id: job.0, tablet_ids });
+        match self.send(job, (task.key, backend), format!("activate/{job}/{backend}"), work).await? {
+            Some(Output::Tablets(done)) => match failures(done.failures).into_iter().next() {
+                Some((tablet, error)) => {
+                    Err(Error::new(error.kind(), format!("tablet {tablet} on backend {backend}: {error}")))
+                }
+                None => Ok(Fact::Done),
+            },
+            None => Ok(Fact::Done),
+            other => Err(unexpected(backend, "ActivateTablets", other.as_ref())),
+        }
+    }
+
+    async fn write_meta(&self, job: JobId) -> Result<String> {
+        let job = self.backup(job)?;
+        let id = SnapshotId::new(&job.label, &job.timestamp)?;
+        let repository = self.open((job.id, Key::Meta), job.repository).await?;
+        Ok(repository.write_meta(&id, &snapshot::meta(&job)).await?.name)
+    }
+
+    async fn write_info(&self, job: JobId) -> Result<()> {
+        let job = self.backup(job)?;
+        let BackupState::UploadInfo { manifests, meta } = &job.state else {
+            return Err(Error::cancelled(format!("job {} is {}", job.id, job.state.name())));
+        };
+        let id = SnapshotId::new(&job.label, &job.timestamp)?;
+        let repository = self.open((job.id, Key::Info), job.repository).await?;
+        let content = snapshot::meta(&job);
+        let meta = match snapshot::meta_ref(&content, meta) {
+            Some(known) => known,
+            // Another version of Coffer wrote the meta: the info names the one of this version.
+            None => repository.write_meta(&id, &content).await?,
+        };
+        let cluster = self.meta.view(|state| state.cluster_id.clone());
+        let info = snapshot::info(&job, manifests, meta, cluster);
+        let written = repository.write_info_as(&info, Some(&job.repository_name)).await;
+        if written.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
+            // Should it be the meta that lacks, the next try finds it.
+            repository.write_meta(&id, &content).await?;
+        }
+        written.map(drop)
+    }
+
+    async fn remove_leftovers(&self, job: JobId) -> Result<()> {
+        let job = self.backup(job)?;
+        let id = SnapshotId::new(&job.label, &job.timestamp)?;
+        let packs: PackPrefix = job.pack_prefix.parse()?;
+        let meta = snapshot::meta(&job);
+        match self.open((job.id, Key::Leftovers), job.repository).await {
+            Ok(repository) => {
+                repository.delete_leftovers(&id, &packs, &meta).await?;
+                // A broker may have been finishing a write when its backend was stopped.
+                tokio::time::sleep(LAST_WRITES).await;
+                repository.delete_leftovers(&id, &packs, &meta).await
+            }
+            // Nobody knows any more where it was. One that is known and not found may only be unmounted.
+            Err(_) if !self.meta.view(|state| state.repositories.contains_key(&job.repository)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+async fn within<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timeout(format!("the repository took longer than {} s", REPOSITORY_WITHIN.as_secs()));
+    tokio::time::timeout(REPOSITORY_WITHIN, work).await.map_err(late)?
+}
+
+/// The first tablet of a snapshot task that is not among the failures.
+fn first_made(task: &Task, failures: &[(TabletId, Error)]) -> Option<TabletId> {
+    let mut tablets = task.tablets.iter().map(|(tablet, _)| *tablet);
+    tablets.find(|tablet| failures.iter().all(|(failed, _)| failed != tablet))
+}
+
+fn gone(job: JobId) -> Error {
+    Error::cancelled(format!("job {job} is gone"))
+}
+
+fn unexpected(backend: BackendId, task: &str, output: Option<&Output>) -> Error {
+    let what = match output {
+        None => "nothing",
+        Some(Output::Tablets(_)) => "TabletsDone",
+        Some(Output::Snapshot(_)) => "SnapshotMade",
+        Some(Output::Uploaded(_)) => "Uploaded",
+        Some(Output::Downloaded(_)) => "Downloaded",
+    };
+    Error::bug(format!("backend {backend} answered {task} with {what}"))
+}
+
+fn failures(failures: Vec<v1::TabletFailure>) -> Vec<(TabletId, Error)> {
+    let failure = |failure: v1::TabletFailure| {
+        let error = failure.error.as_ref().map_or_else(|| Error::bug("no reason given"), status::from_wire);
+        (TabletId(failure.tablet_id), error)
+    };
+    failures.into_iter().map(failure).collect()
+}
+
+/// What a backend must know of each tablet it downloads. The ids of a target were given out in order, so that each tablet
+/// is found without looking at all of them.
+pub(crate) fn restore_tablets(
+    state: &State,
+    job: &RestoreJob,
+    wanted: &[(TabletId, u64)],
+) -> Result<Vec<v1::RestoreTablet>> {
+    let mut schemas = vec![None; job.targets.len()];
+    let mut one = |(tablet, version): &(TabletId, u64)| {
+        let unknown = || Error::bug(format!("tablet {tablet} is not part of restore job {}", job.id));
+        let mut targets = job.targets.iter().enumerate();
+        let found = targets.find_map(|(at, target)| {
+            let source = target.sources.binary_search_by_key(tablet, |(tablet, _)| *tablet).ok()?;
+            Some((at, target, target.sources[source].1))
+        });
+        let (at, target, source) = found.ok_or_else(unknown)?;
+        let (partition, _) = target.table.partitions.range(..PartitionId(tablet.0)).next_back().ok_or_else(unknown)?;
+        let schema = match &schemas[at] {
+            Some(schema) => schema,
+            None => {
+                // A table cannot be altered while it is being restored, so every task sees the same schema.
+                let existing = target.into.and_then(|into| state.databases.get(&job.db)?.tables.get(&into));
+                let schema = RestoreSchema::new(&target.table.schema, existing.map(|table| &table.schema));
+                let text = serde_json::to_string(&schema);
+                schemas[at].insert(text.map_err(|error| Error::bug(format!("write schema: {error}")))?)
+            }
+        };
+        Ok(v1::RestoreTablet {
+            source_tablet_id: source.0,
+            tablet_id: tablet.0,
+            table_id: target.table.id.0,
+            partition_id: partition.0,
+            version: *version,
+            schema: schema.clone(),
+        })
+    };
+    wanted.iter().map(&mut one).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulation::World;
+
+    #[test]
+    fn every_tablet_is_found_with_its_partition_and_source() {
+        let world = World::restore(false);
+        let job = &world.state.restores[&world.job];
+        let target = &job.targets[0];
+        let wanted: Vec<(TabletId, u64)> = target.table.tablets().map(|(_, tablet)| (tablet.id, 5)).collect();
+        let found = restore_tablets(&world.state, job, &wanted).unwrap();
+        for (tablet, (new, source)) in found.iter().zip(&target.sources) {
+            assert_eq!((tablet.tablet_id, tablet.source_tablet_id, tablet.version), (new.0, source.0, 5));
+            let partition = &target.table.partitions[&PartitionId(tablet.partition_id)];
+            assert!(partition.tablets.iter().any(|other| other.id == *new));
+            assert!(tablet.schema.contains("\"k\"") && tablet.table_id == target.table.id.0);
+        }
+        assert_eq!(found.len(), 4);
+        assert!(
+            restore_tablets(&world.state, job, &[(TabletId(1), 5)])
+                .unwrap_err()
+                .message()
+                .contains("tablet 1 is not part")
+        );
+    }
+}

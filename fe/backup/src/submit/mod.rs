@@ -1,0 +1,4 @@
+//! Validates BACKUP and RESTORE statements and computes their job records.
+
+pub mod backup;
+pub mod restore;

@@ -1,0 +1,10 @@
+//! Turns a snapshot and a RESTORE statement into the tables to create or replace, with their placement and sizes.
+
+pub(crate) mod compare;
+#[cfg(test)]
+pub(crate) mod fixtures;
+pub mod plan;
+pub mod properties;
+pub mod select;
+pub mod sizes;
+pub mod warnings;

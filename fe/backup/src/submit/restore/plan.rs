@@ -1,0 +1,411 @@
+//! From what is wanted of a snapshot to what will be there: targets with names, versions, replicas and places. Pure.
+//!
+//! Everything that can be refused is refused here, before anything is recorded. Ids are placeholders: the position of a
+//! partition, and of a tablet among all of its table; `apply` gives real ones.
+
+use super::compare::{counterpart, fits};
+use super::properties::{Options, Overwrite, Replicas};
+use super::select::{Selected, SelectedView};
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::job::{RestoreTarget, RestoreView};
+use coffer_fe_meta::catalog::map::Map;
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Partitioning, Table, Tablet};
+use coffer_fe_meta::catalog::view::View;
+use coffer_fe_meta::command::Placement;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_schema::colocate;
+use coffer_fe_schema::placement::{Places, too_few};
+use coffer_fe_schema::properties::{COLOCATE_WITH, REPLICATION_ALLOCATION, REPLICATION_NUM};
+use coffer_fe_sql::view_text;
+use coffer_proto::ids::{PartitionId, TableId, TabletId};
+use coffer_repo::PartitionMeta;
+use std::collections::BTreeMap;
+
+pub(super) const DYNAMIC_PREFIX: &str = "dynamic_partition.";
+pub(super) const DYNAMIC_ENABLE: &str = "dynamic_partition.enable";
+
+/// All targets of a restore.
+pub fn targets(
+    selected: Vec<Selected>,
+    database: &Database,
+    options: &Options,
+    places: &mut Places,
+) -> Result<Vec<RestoreTarget>> {
+    let mut groups = BTreeMap::new();
+    selected.into_iter().map(|one| target(one, database, options, places, &mut groups)).collect()
+}
+
+/// `groups` has the places of the colocation groups that came before.
+fn target(
+    wanted: Selected,
+    database: &Database,
+    options: &Options,
+    places: &mut Places,
+    groups: &mut BTreeMap<String, Placement>,
+) -> Result<RestoreTarget> {
+    let found = database.table(&wanted.name);
+    if database.view(&wanted.name).is_some() {
+        return Err(other_kind(&wanted.name));
+    }
+    if let Some(existing) = found.filter(|_| options.overwrite != Overwrite::Anything) {
+        let whole = options.overwrite == Overwrite::Table;
+        fits(existing, &wanted.table, whole || options.clean_partitions)?;
+    }
+    // A table that is replaced as a whole says nothing about the new one.
+    let existing = found.filter(|_| options.overwrite == Overwrite::Partitions);
+    // Tables of a group lie together also when they leave it, so that ALTER TABLE can bring them back. But only the group itself
+    // is worth waiting for a backend that is away.
+    let group = wanted.table.properties.get(COLOCATE_WITH);
+    let is_usable = |there: &Placement| options.reserve_colocate || there.iter().flatten().all(|id| places.has(*id));
+    let mut shared = group
+        .and_then(|group| groups.get(group).cloned().or_else(|| colocate::places(database, group).filter(is_usable)));
+    let mut partitions = Map::new();
+    let mut sources = Vec::new();
+    for (at, meta) in (0..).zip(&wanted.table.partitions) {
+        let here = existing.and_then(|existing| counterpart(existing, meta));
+        let replicas = replicas(meta, existing, &wanted.name, options, places.len())?;
+        let buckets = u32::try_from(meta.tablets.len()).unwrap_or(u32::MAX);
+        let fits = |shared: &Placement| {
+            shared.len() == buckets as usize && shared.iter().all(|place| place.len() == replicas as usize)
+        };
+        let placed = match shared.clone().filter(fits) {
+            Some(shared) => shared,
+            None => places.place(buckets, replicas)?,
+        };
+        if let Some(group) = group {
+            shared = Some(groups.entry(group.clone()).or_insert_with(|| placed.clone()).clone());
+        }
+        let tablets = placed.into_iter().zip(&meta.tablets).map(|(replicas, source)| {
+            let index = TabletId(sources.len() as u64);
+            sources.push((index, TabletId(*source)));
+            Tablet { id: index, replicas }
+        });
+        let tablets = tablets.collect();
+        // The partition of a table without partitions has the table's name.
+        let name = match here {
+            Some(here) => here.name.clone(),
+            None if wanted.table.partition_columns.is_empty() => wanted.name.clone(),
+            None => meta.name.clone(),
+        };
+        let version = if wanted.without_rows { FIRST_VERSION } else { meta.visible_version };
+        let partition = Partition {
+            id: PartitionId(at),
+            name,
+            range: meta.range.clone(),
+            replication_num: replicas,
+            visible_version: version,
+            visible_ms: 0,
+            committed_version: version,
+            tablets,
+        };
+        partitions.insert(partition.id, partition);
+    }
+    let table = Table {
+        id: existing.map_or(TableId(0), |table| table.id),
+        name: wanted.name,
+        schema: wanted.table.schema,
+        partition_columns: wanted.table.partition_columns,
+        partitioning: Partitioning { list: wanted.table.list, buckets: wanted.table.buckets },
+        bucket_columns: wanted.table.bucket_columns,
+        properties: properties(wanted.table.properties, options, places.len()),
+        comment: wanted.table.comment,
+        created_ms: 0,
+        had_deletes: wanted.table.had_deletes,
+        partitions,
+    };
+    let replaces = found.filter(|_| existing.is_none()).map(|table| table.id);
+    joins_its_group(&table, replaces, database)?;
+    Ok(RestoreTarget { table, into: existing.map(|table| table.id), sources, replaces })
+}
+
+/// Whether a table that keeps its group has the shape of the others there.
+fn joins_its_group(table: &Table, replaces: Option<TableId>, database: &Database) -> Result<()> {
+    let Some((group, shape)) = colocate::group_of(table).zip(colocate::Shape::of(table)) else { return Ok(()) };
+    let mut others = database.clone();
+    if let Some(replaced) = replaces {
+        others.tables.remove(&replaced);
+    }
+    colocate::check(&others, group, &shape)
+}
+
+fn other_kind(name: &str) -> Error {
+    Error::conflict(format!("The local table {name} with the same name but a different type of backup meta."))
+}
+
+/// Views as they will be in this database, which was called `from` where they were backed up. What a view says of its own
+/// database is said of this one.
+pub fn views(
+    selected: Vec<SelectedView>,
+    (from, database): (&str, &Database),
+    overwrite: Overwrite,
+) -> Result<Vec<RestoreView>> {
+    let mut made = Vec::with_capacity(selected.len());
+    for SelectedView { view, name } in selected {
+        if database.table(&name).is_some() {
+            return Err(other_kind(&name));
+        }
+        let view = View {
+            id: TableId(0),
+            query: view_text::in_database(&view.query, from, &database.name)?,
+            columns: view.columns,
+            comment: view.comment,
+            created_ms: 0,
+            name,
+        };
+        if view_text::named(&view.query).contains(&(database.name.clone(), view.name.clone())) {
+            return Err(Error::invalid(format!(
+                "View '{}' would read itself: restore it under another name",
+                view.name
+            )));
+        }
+        let here = database.view(&view.name);
+        let is_same =
+            |here: &View| here.has_columns_of(&view) && view_text::is_same(&here.query, &view.query, &database.name);
+        if overwrite != Overwrite::Anything && here.is_some_and(|here| !is_same(here)) {
+            return Err(Error::conflict(format!("View {} already exist but with different schema", view.name)));
+        }
+        made.push(RestoreView { replaces: here.is_some(), view });
+    }
+    Ok(made)
+}
+
+/// Replicas of one partition: as asked for; else those of the partition it replaces, or of the table it joins; else
+/// those of the backup.
+fn replicas(
+    meta: &PartitionMeta,
+    existing: Option<&Table>,
+    table: &str,
+    options: &Options,
+    alive: usize,
+) -> Result<u32> {
+    let alive = u32::try_from(alive).unwrap_or(u32::MAX);
+    let here = existing.and_then(|existing| counterpart(existing, meta));
+    let wanted = match options.replicas {
+        Replicas::Number(number) => number,
+        Replicas::Reserved => meta.replication_num,
+        Replicas::AsBackedUp => {
+            let usual = here.map(|here| here.replication_num).or_else(|| existing?.new_replicas());
+            return Ok(usual.unwrap_or(meta.replication_num).min(alive).max(1));
+        }
+    };
+    if let Some(here) = here.filter(|here| here.replication_num != wanted) {
+        return Err(Error::conflict(format!(
+            "Partition {} in table {table} has different replication num '{}' with partition in repository, which is \
+             {wanted}",
+            here.name, here.replication_num
+        )));
+    }
+    if wanted > alive { Err(too_few(wanted, alive as usize)) } else { Ok(wanted) }
+}
+
+/// As in the backup, but out of its colocate group, and with dynamic partitions asleep unless asked otherwise: they would
+/// drop what was just restored. Partitions to come get their replicas by the same rule as those that are restored.
+fn properties(mut properties: BTreeMap<String, String>, options: &Options, alive: usize) -> BTreeMap<String, String> {
+    if !options.reserve_colocate {
+        properties.remove(COLOCATE_WITH);
+    }
+    if !options.reserve_dynamic && properties.keys().any(|key| key.starts_with(DYNAMIC_PREFIX)) {
+        properties.insert(DYNAMIC_ENABLE.to_owned(), "false".to_owned());
+    }
+    for (key, value) in &mut properties {
+        let name = key.strip_prefix(DYNAMIC_PREFIX).unwrap_or(key);
+        // "3", or "tag.location.default: 3".
+        let tag = value.trim_end().trim_end_matches(|c: char| c.is_ascii_digit());
+        if let (REPLICATION_NUM | REPLICATION_ALLOCATION, Ok(before)) =
+            (name, value[tag.len()..].trim().parse::<usize>())
+        {
+            *value = match options.replicas {
+                Replicas::Number(number) => format!("{tag}{number}"),
+                Replicas::Reserved => continue,
+                Replicas::AsBackedUp => format!("{tag}{}", before.min(alive).max(1)),
+            };
+        }
+    }
+    properties
+}
+
+/// Replicas that have files, over all targets: what is downloaded that many times.
+pub fn replicas_with_files(targets: &[RestoreTarget]) -> u64 {
+    let tablets = targets.iter().flat_map(|target| target.table.tablets());
+    let with_files = tablets.filter(|(partition, _)| partition.visible_version > FIRST_VERSION);
+    with_files.map(|(_, tablet)| tablet.replicas.len() as u64).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::submit::restore::fixtures::table_meta;
+    use coffer_fe_meta::fixtures::{database, table};
+    use coffer_proto::ids::BackendId;
+
+    const PLAIN: Options = Options {
+        timestamp: String::new(),
+        replicas: Replicas::AsBackedUp,
+        reserve_dynamic: false,
+        reserve_colocate: false,
+        allow_load: false,
+        clean_tables: false,
+        clean_partitions: false,
+        overwrite: Overwrite::Partitions,
+        timeout_s: 1,
+        without_effect: Vec::new(),
+    };
+
+    fn plan(name: &str, backed_up: &Table, existing: Vec<Table>, options: &Options) -> Result<RestoreTarget, String> {
+        let mut places = Places::new([(BackendId(1), 0), (BackendId(2), 0)]);
+        let selected = vec![Selected { table: table_meta(backed_up), name: name.to_owned(), without_rows: false }];
+        let targets = targets(selected, &database(existing), options, &mut places);
+        Ok(targets.map_err(|error| error.message().to_owned())?.remove(0))
+    }
+
+    #[test]
+    fn a_new_table_names_a_source_for_every_tablet_in_order() {
+        let old = table("b", &["p1", "p2"]);
+        let target = plan("copy", &old, Vec::new(), &PLAIN).unwrap();
+        assert_eq!((target.table.name.as_str(), target.into, target.table.partitions.len()), ("copy", None, 2));
+        let wanted: Vec<TabletId> = old.tablets().map(|(_, tablet)| tablet.id).collect();
+        assert_eq!(target.sources.iter().map(|(index, _)| index.0).collect::<Vec<_>>(), [0, 1, 2, 3]);
+        assert_eq!(target.sources.iter().map(|(_, source)| *source).collect::<Vec<_>>(), wanted);
+        assert!(target.table.partitions.values().all(|partition| partition.visible_version == 2));
+        assert_eq!(replicas_with_files(&[target]), 4);
+    }
+
+    #[test]
+    fn the_partition_of_a_table_without_partitions_is_renamed_with_it() {
+        let target = plan("copy", &table("a", &["a"]), Vec::new(), &PLAIN).unwrap();
+        assert_eq!(target.table.partitions.values().next().unwrap().name, "copy");
+        let target = plan("a", &table("a", &["a"]), vec![table("a", &["a"])], &PLAIN).unwrap();
+        assert_eq!(target.into, Some(table("a", &["a"]).id));
+    }
+
+    #[test]
+    fn replicas_follow_the_request_then_the_existing_partition_then_the_backup() {
+        let mut old = table("b", &["p1"]);
+        old.partitions.values_mut().for_each(|partition| partition.replication_num = 3);
+        let number = |target: RestoreTarget| target.table.partitions.values().next().unwrap().replication_num;
+        let with = |replicas| Options { replicas, ..PLAIN };
+        assert_eq!(plan("b", &old, Vec::new(), &PLAIN).map(number), Ok(2));
+        assert_eq!(plan("b", &old, Vec::new(), &with(Replicas::Number(1))).map(number), Ok(1));
+        let error = plan("b", &old, Vec::new(), &with(Replicas::Reserved)).unwrap_err();
+        assert!(error.contains("replication num is 3, available backend num is 2"), "{error}");
+        let existing = || vec![table("b", &["p1"])];
+        assert_eq!(plan("b", &old, existing(), &PLAIN).map(number), Ok(1));
+        let error = plan("b", &old, existing(), &with(Replicas::Number(2))).unwrap_err();
+        assert!(error.contains("has different replication num '1'"), "{error}");
+    }
+
+    #[test]
+    fn a_partition_that_joins_a_table_is_as_safe_as_the_others() {
+        let mut here = table("b", &["p1"]);
+        here.partitions.values_mut().for_each(|partition| partition.replication_num = 2);
+        here.properties.insert(REPLICATION_NUM.to_owned(), "2".to_owned());
+        let target = plan("b", &table("b", &["p1", "p2"]), vec![here], &PLAIN).unwrap();
+        assert_eq!(target.table.tablets().map(|(_, tablet)| tablet.replicas.len()).collect::<Vec<_>>(), [2; 4]);
+    }
+
+    #[test]
+    fn colocation_goes_and_dynamic_partitions_sleep() {
+        let mut old = table("b", &["p1"]);
+        for (key, value) in [(COLOCATE_WITH, "g"), (DYNAMIC_ENABLE, "true"), ("dynamic_partition.end", "3")] {
+            old.properties.insert(key.to_owned(), value.to_owned());
+        }
+        let properties = plan("b", &old, Vec::new(), &PLAIN).unwrap().table.properties;
+        assert_eq!((properties.get(COLOCATE_WITH), properties[DYNAMIC_ENABLE].as_str()), (None, "false"));
+        let reserved = Options { reserve_dynamic: true, reserve_colocate: true, ..PLAIN };
+        let kept = plan("b", &old, Vec::new(), &reserved).unwrap().table.properties;
+        assert_eq!((kept[DYNAMIC_ENABLE].as_str(), kept[COLOCATE_WITH].as_str()), ("true", "g"));
+        // In a group it lies as the group does.
+        let mut member = table("m", &["p1"]);
+        member.properties.insert(COLOCATE_WITH.to_owned(), "g".to_owned());
+        let joined = plan("b", &old, vec![member.clone()], &reserved).unwrap();
+        assert!(joined.table.tablets().all(|(_, tablet)| tablet.replicas == [BackendId(1)]));
+        // It must be able to.
+        member.partitioning.buckets = 7;
+        let error = plan("b", &old, vec![member], &reserved).unwrap_err();
+        assert_eq!(error, "Colocate tables must have same bucket num: 2 should be 7");
+    }
+
+    #[test]
+    fn a_whole_table_is_replaced_when_that_is_asked_for_and_anything_only_by_force() {
+        let old = table("b", &["p1"]);
+        let mut here = table("b", &["p1", "p2"]);
+        let with = |overwrite| Options { overwrite, ..PLAIN };
+        let target = plan("b", &old, vec![here.clone()], &with(Overwrite::Table)).unwrap();
+        assert_eq!((target.into, target.replaces), (None, Some(here.id)));
+        assert_eq!(plan("b", &old, Vec::new(), &with(Overwrite::Table)).unwrap().replaces, None);
+        here.schema.columns[1].kind = coffer_table::ColumnType::BigInt;
+        let error = plan("b", &old, vec![here.clone()], &with(Overwrite::Table)).unwrap_err();
+        assert!(error.contains("already exist but with different schema"), "{error}");
+        let target = plan("b", &old, vec![here.clone()], &with(Overwrite::Anything)).unwrap();
+        assert_eq!((target.replaces, target.table.schema), (Some(here.id), old.schema));
+    }
+
+    #[test]
+    fn views_fit_when_they_are_the_same_or_replaced_by_force() {
+        let meta = |query: &str| coffer_repo::ViewMeta {
+            id: 1,
+            name: "v".to_owned(),
+            columns: Vec::new(),
+            query: query.to_owned(),
+            comment: String::new(),
+        };
+        let wanted = |query: &str| vec![SelectedView { view: meta(query), name: "v".to_owned() }];
+        let mut here = database(vec![table("b", &["p1"])]);
+        let query = "SELECT k FROM `old`.`b`";
+        let made = views(wanted(query), ("old", &here), Overwrite::Partitions).unwrap();
+        assert_eq!((made[0].view.query.as_str(), made[0].replaces), ("SELECT k FROM `d`.`b`", false));
+        here.views.insert(TableId(5), View { id: TableId(5), ..made[0].view.clone() });
+        assert!(views(wanted(query), ("old", &here), Overwrite::Partitions).unwrap()[0].replaces);
+        let other = wanted("SELECT 1 AS one");
+        let error = views(other.clone(), ("old", &here), Overwrite::Table).unwrap_err();
+        assert_eq!(error.message(), "View v already exist but with different schema");
+        assert!(views(other, ("old", &here), Overwrite::Anything).unwrap()[0].replaces);
+        let error = views(wanted("SELECT k FROM old.v"), ("old", &here), Overwrite::Anything).unwrap_err();
+        assert!(error.message().contains("would read itself"));
+        let taken = vec![SelectedView { view: meta(query), name: "b".to_owned() }];
+        assert!(views(taken, ("old", &here), Overwrite::Anything).unwrap_err().message().contains("different type"));
+    }
+
+    #[test]
+    fn what_was_backed_up_without_rows_comes_back_empty() {
+        let selected =
+            vec![Selected { table: table_meta(&table("b", &["p1"])), name: "b".to_owned(), without_rows: true }];
+        let mut places = Places::new([(BackendId(1), 0)]);
+        let targets = targets(selected, &database(Vec::new()), &PLAIN, &mut places).unwrap();
+        assert!(targets[0].table.partitions.values().all(|partition| partition.visible_version == FIRST_VERSION));
+        assert_eq!(replicas_with_files(&targets), 0);
+    }
+
+    #[test]
+    fn tables_of_a_group_lie_together_whether_or_not_they_stay_in_it() {
+        let member = |name: &str| {
+            let mut table = table_meta(&table(name, &["p1", "p2"]));
+            table.properties.insert(COLOCATE_WITH.to_owned(), "g".to_owned());
+            Selected { table, name: name.to_owned(), without_rows: false }
+        };
+        for reserve_colocate in [true, false] {
+            let mut places = Places::new([1, 2, 3].map(|id| (BackendId(id), 0)));
+            let options = Options { reserve_colocate, ..PLAIN };
+            let made = targets(vec![member("b"), member("c")], &database(Vec::new()), &options, &mut places).unwrap();
+            let tablets = made.iter().flat_map(|target| target.table.tablets());
+            assert_eq!(tablets.map(|(_, tablet)| tablet.replicas[0].0).collect::<Vec<_>>(), [1, 2].repeat(4));
+        }
+    }
+
+    #[test]
+    fn partitions_to_come_get_replicas_as_restored_ones_do() {
+        let with = |n: u32| {
+            BTreeMap::from([
+                (REPLICATION_NUM.to_owned(), n.to_string()),
+                ("dynamic_partition.replication_num".to_owned(), n.to_string()),
+                ("dynamic_partition.replication_allocation".to_owned(), format!("tag.location.default: {n}")),
+                ("dynamic_partition.end".to_owned(), "7".to_owned()),
+            ])
+        };
+        let old = Table { properties: with(3), ..table("b", &["p1"]) };
+        for (replicas, wanted) in [(Replicas::Reserved, 3), (Replicas::AsBackedUp, 2), (Replicas::Number(1), 1)] {
+            let options = Options { replicas, reserve_dynamic: true, ..PLAIN };
+            assert_eq!(plan("b", &old, Vec::new(), &options).unwrap().table.properties, with(wanted));
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! The cluster as the leader sees it: backend and broker status, task dispatch, replica repair and decommission. Also holds the
+//! frontend configuration and the keyring that encrypts repository credentials.
+
+pub mod backends;
+pub mod config;
+pub mod key_management;
+pub mod keyring;
+pub mod replica;

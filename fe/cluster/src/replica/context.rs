@@ -1,0 +1,46 @@
+//! The state that replica moves share with loads.
+
+use super::holds::Holds;
+use crate::backends::Backends;
+use crate::config::Config;
+use coffer_fe_raft::Meta;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Coordinates replica moves with loads. Clones share their state.
+#[derive(Clone)]
+pub struct Replicas {
+    pub(super) meta: Meta,
+    pub(super) backends: Backends,
+    pub(super) config: Arc<Config>,
+    holds: Holds,
+    moved: Arc<AtomicU64>,
+}
+
+impl Replicas {
+    /// No table is held and no replica has moved yet.
+    pub fn new(meta: Meta, backends: Backends, config: Arc<Config>) -> Replicas {
+        Replicas { meta, backends, config, holds: Holds::default(), moved: Arc::default() }
+    }
+
+    /// The tables whose new loads must wait for a move.
+    pub fn holds(&self) -> &Holds {
+        &self.holds
+    }
+
+    /// Increases whenever a lost replica may have been replaced. Committed loads must then be published to the new replica.
+    pub fn moved(&self) -> u64 {
+        self.moved.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn record_move(&self) {
+        self.moved.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// One table whose backends are unreachable.
+#[cfg(test)]
+pub(super) async fn disconnected() -> coffer_stdx::Result<(Replicas, Meta)> {
+    let (meta, config) = (super::fixtures::meta_with_table().await?, Arc::new(Config::default()));
+    Ok((Replicas::new(meta.clone(), Backends::disconnected(Arc::clone(&config)), config), meta))
+}

@@ -1,0 +1,16 @@
+//! Replica maintenance on the leader: [`repair`] replaces a damaged replica in place, and [`decommission`] moves replicas off
+//! decommissioned or lost backends.
+//!
+//! Modules, bottom to top: `holds`, `repair` | `context` | `decommission`.
+
+mod context;
+pub mod decommission;
+#[cfg(any(test, feature = "testing"))]
+pub mod fixtures;
+mod holds;
+pub mod repair;
+
+pub use decommission as drain;
+
+pub use context::Replicas;
+pub use holds::{Hold, Holds};

@@ -1,0 +1,147 @@
+//! ALTER TABLE: columns, indexes, comments; and a table that takes the place of another.
+
+use super::catalog::{free_of_restore, known_database, known_table, known_table_mut, set_properties};
+use super::partition::take_name;
+use super::recycle_bin;
+use crate::catalog::table::Table;
+use crate::command::Outcome;
+use crate::definition::TableChange;
+use crate::error::{Error, Result};
+use crate::feature_version;
+use crate::state::State;
+use coffer_proto::ids::{DbId, TableId};
+use coffer_table::Schema;
+
+pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome> {
+    let place = (change.db, change.table);
+    let known = known_table(state, place.0, place.1)?;
+    free_of_restore(state, known)?;
+    let before = &known.schema;
+    if before.past.seen() != change.seen {
+        return Err(Error::conflict(format!(
+            "table '{}' was changed by somebody else meanwhile; try again",
+            known.name
+        )));
+    }
+    // Its conditions name key columns, and it came behind the look of whoever renames one.
+    let keys = |schema: &Schema| {
+        schema.columns.iter().filter(|column| column.key).map(|column| column.name.clone()).collect::<Vec<_>>()
+    };
+    if state.rules >= feature_version::WHOLE_BIN && known.had_deletes && keys(before) != keys(&change.schema) {
+        return Err(Error::conflict(format!(
+            "rows of table '{}' were deleted meanwhile by a key column, which cannot be renamed then",
+            known.name
+        )));
+    }
+    let (mut schema, mut past) = (change.schema.clone(), change.schema.past.clone());
+    past.changed_ms = change.now_ms.max(before.past.changed_ms + 1);
+    past.changes = before.past.changes;
+    if before.columns != schema.columns || before.past.columns != past.columns || before.past.retired != past.retired {
+        past.changes += 1;
+    }
+    if past.retired.len() > before.past.retired.len() {
+        free_of_backup(state, known)?;
+    }
+    schema.past = past;
+    set_properties(state, place, &change.properties)?;
+    let known = known_table_mut(state, place.0, place.1)?;
+    known.schema = schema;
+    if let Some(comment) = &change.comment {
+        comment.clone_into(&mut known.comment);
+    }
+    Ok(Outcome::Done)
+}
+
+/// A merge of rowsets leaves out columns that are gone; a backup that has them still needs them.
+fn free_of_backup(state: &State, table: &Table) -> Result<()> {
+    let mut running = state.backups.values().filter(|job| !job.state.is_over() && !job.metadata_only);
+    match running.find(|job| job.tables.iter().any(|pinned| pinned.id == table.id)) {
+        Some(job) => Err(Error::conflict(format!(
+            "table '{}' is being backed up by job {} with label {}: its columns can be dropped when that is over; wait for it \
+             or cancel it",
+            table.name, job.id, job.label
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// `with` gets the name of `table`, which gets the other name, or goes to the recycle bin.
+pub(super) fn replace(
+    state: &mut State,
+    db: DbId,
+    (table, with): (TableId, TableId),
+    (swap, now_ms): (bool, u64),
+) -> Result<Outcome> {
+    let (old, new) = (known_table(state, db, table)?, known_table(state, db, with)?);
+    free_of_restore(state, old)?;
+    free_of_restore(state, new)?;
+    if table == with {
+        return Err(Error::invalid("Table name is same as the one it replaces"));
+    }
+    let names = (old.name.clone(), new.name.clone());
+    if !swap {
+        recycle_bin::recycle_table(state, (db, table), now_ms)?;
+    }
+    take_name(known_table_mut(state, db, with)?, &names.0);
+    if swap {
+        take_name(known_table_mut(state, db, table)?, &names.1);
+    }
+    known_database(state, db).map(|_| Outcome::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::fixtures::Sample;
+    use crate::command::Command;
+    use crate::definition::Definition;
+    use crate::error::ErrorKind;
+    use coffer_proto::ids::JobId;
+    use coffer_table::{Column, ColumnType};
+    use std::collections::BTreeMap;
+
+    fn changing(sample: &Sample, now_ms: u64, change: impl FnOnce(&mut Schema)) -> Command {
+        let mut schema = sample.table().schema.clone();
+        let seen = schema.past.seen();
+        change(&mut schema);
+        let properties = BTreeMap::from([("a".to_owned(), "1".to_owned())]);
+        let (db, table) = (sample.db, sample.table);
+        let change = TableChange { db, table, seen, schema, properties, comment: None, now_ms };
+        Command::Define(Definition::ChangeTable(Box::new(change)))
+    }
+
+    #[test]
+    fn changes_are_counted_and_made_once() {
+        let mut sample = Sample::new();
+        let add = changing(&sample, 50, |schema| {
+            let at = schema.columns.len();
+            schema.add_column(Column::new("new", ColumnType::Int), at, None);
+        });
+        sample.ok(&add);
+        let past = &sample.table().schema.past;
+        assert_eq!((past.changes, past.changed_ms, sample.table().properties["a"].as_str()), (1, 50, "1"));
+        sample.refuses(&add, ErrorKind::Conflict, "changed by somebody else");
+        // A DELETE that came first keeps the names of keys.
+        let rename = changing(&sample, 60, |schema| schema.rename_column(0, "renamed"));
+        let (db, table) = (sample.db, sample.table);
+        let known = sample.state.databases.get_mut(&db).and_then(|db| db.tables.get_mut(&table)).unwrap();
+        known.had_deletes = true;
+        sample.refuses(&rename, ErrorKind::Conflict, "were deleted meanwhile by a key column");
+        // Properties alone change no file's columns; the time always goes on.
+        let same = changing(&sample, 10, |_| ());
+        sample.ok(&same);
+        assert_eq!((sample.table().schema.past.changes, sample.table().schema.past.changed_ms), (1, 51));
+    }
+
+    #[test]
+    fn columns_stay_as_long_as_a_backup_needs_them() {
+        let mut sample = Sample::new();
+        let job = JobId(sample.create(&Command::CreateBackup(sample.new_backup())));
+        let last = sample.table().schema.columns.len() - 1;
+        let drop = changing(&sample, 50, |schema| schema.drop_column(last));
+        sample.refuses(&drop, ErrorKind::Conflict, "can be dropped when that is over");
+        let add = changing(&sample, 50, |schema| schema.add_column(Column::new("n", ColumnType::Int), last, None));
+        sample.ok(&add);
+        assert_ne!(sample.state.backups[&job].tables[0].schema, sample.table().schema);
+    }
+}

@@ -1,0 +1,369 @@
+//! RECOVER: bring a database, table, view or partition back from the recycle bin.
+
+use super::catalog::{free_name, free_of_restore, known_database, known_database_mut, known_table, known_table_mut};
+use super::partition::{duplicate, take_name};
+use super::recycle_bin::{behind, put};
+use super::{legacy, transaction, view};
+use crate::catalog::database::Database;
+use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::table::{Partition, Table};
+use crate::catalog::view::View;
+use crate::command::Outcome;
+use crate::definition::NewTexts;
+use crate::error::{self, Error, Result};
+use crate::feature_version;
+use crate::limits;
+use crate::state::State;
+use coffer_proto::ids::{DbId, TableId};
+
+pub(super) fn recover(
+    state: &mut State,
+    id: u64,
+    (name, views): (Option<&str>, Option<&NewTexts>),
+    now_ms: u64,
+) -> Result<Outcome> {
+    views.map_or(Ok(()), |views| view::check_texts(state, views))?;
+    let entry = state.bin.get(&id).cloned();
+    let entry = entry.ok_or_else(|| Error::not_found(format!("nothing in the recycle bin has the id {id}")))?;
+    let behind = behind(&entry.what);
+    match entry.what {
+        Dropped::Database(database) => recover_database(state, database, name)?,
+        Dropped::Table { db, table } => recover_table(state, db, table, name)?,
+        Dropped::Partition { db, table, partition } => {
+            // Entries of earlier versions never did this.
+            if now_ms > 0 && known_table(state, db, table)?.partition_columns.is_empty() {
+                exchange(state, (db, table), partition, name, now_ms)?;
+            } else {
+                recover_partition(state, (db, table), partition, name)?;
+            }
+        }
+        Dropped::View { db, view } => recover_view(state, db, view, name)?,
+    }
+    state.bin.remove(&id);
+    transaction::wait_again(state, &behind);
+    views.into_iter().for_each(|views| view::write_texts(state, views));
+    Ok(Outcome::Done)
+}
+
+fn recover_database(state: &mut State, mut database: Database, name: Option<&str>) -> Result<()> {
+    if let Some(name) = name {
+        name.clone_into(&mut database.name);
+    }
+    if state.find_database(&database.name).is_some() {
+        return Err(error::database_exists(&database.name));
+    }
+    if state.databases.len() >= limits::MAX_DATABASES {
+        return Err(Error::limit(format!("the cluster has {} databases, which is the limit", limits::MAX_DATABASES)));
+    }
+    state.databases.insert(database.id, database);
+    Ok(())
+}
+
+fn recover_table(state: &mut State, db: DbId, mut table: Table, name: Option<&str>) -> Result<()> {
+    if let Some(name) = name {
+        take_name(&mut table, name);
+    }
+    let database = known_database(state, db)?;
+    if database.has(&table.name) {
+        return Err(error::table_exists(&table.name));
+    }
+    free_name(state, db, &table.name)?;
+    has_room(database)?;
+    known_database_mut(state, db)?.tables.insert(table.id, table);
+    Ok(())
+}
+
+fn recover_view(state: &mut State, db: DbId, mut view: View, name: Option<&str>) -> Result<()> {
+    if let Some(name) = name {
+        name.clone_into(&mut view.name);
+    }
+    let database = known_database(state, db)?;
+    if database.has(&view.name) {
+        return Err(error::table_exists(&view.name));
+    }
+    free_name(state, db, &view.name)?;
+    has_room(database)?;
+    known_database_mut(state, db)?.views.insert(view.id, view);
+    Ok(())
+}
+
+fn has_room(database: &Database) -> Result<()> {
+    if database.tables.len() + database.views.len() < limits::MAX_TABLES_PER_DATABASE {
+        return Ok(());
+    }
+    let most = limits::MAX_TABLES_PER_DATABASE;
+    Err(Error::limit(format!("database '{}' has {most} tables, which is the limit", database.name)))
+}
+
+/// A table without partitions always has its one: what it has now goes to the bin, and what a restore replaced comes back.
+fn exchange(
+    state: &mut State,
+    (db, table): (DbId, TableId),
+    mut partition: Partition,
+    name: Option<&str>,
+    now_ms: u64,
+) -> Result<()> {
+    let known = known_table(state, db, table)?;
+    free_of_restore(state, known)?;
+    if name.is_some() {
+        return Err(Error::invalid(format!(
+            "table '{0}' has no partitions, so what comes back has no name of its own: RECOVER PARTITION without AS exchanges \
+             it for what the table has now",
+            known.name
+        )));
+    }
+    if state.rules < feature_version::WHOLE_BIN {
+        legacy::free_of_loads(known)?;
+    }
+    known.name.clone_into(&mut partition.name);
+    let now: Vec<Partition> = known.partitions.values().cloned().collect();
+    // First, so that it is not among the namesakes of what takes its place.
+    state.bin.remove(&partition.id.0);
+    let known = known_table_mut(state, db, table)?;
+    known.partitions.clear();
+    known.partitions.insert(partition.id, partition);
+    now.into_iter().for_each(|partition| put(state, Dropped::Partition { db, table, partition }, now_ms));
+    Ok(())
+}
+
+fn recover_partition(
+    state: &mut State,
+    (db, table): (DbId, TableId),
+    mut partition: Partition,
+    name: Option<&str>,
+) -> Result<()> {
+    let known = known_table(state, db, table)?;
+    free_of_restore(state, known)?;
+    if let Some(name) = name {
+        name.clone_into(&mut partition.name);
+    }
+    if known.partition(&partition.name).is_some() {
+        let mut error = duplicate(&partition.name);
+        if name.is_none() {
+            error =
+                Error::already_exists(format!("partition[{}] already exist in table[{}]", partition.name, known.name))
+                    .numbered(error.number());
+        }
+        return Err(error);
+    }
+    let clashes = |other: &&Partition| match (&other.range, &partition.range) {
+        (Some(other), Some(range)) => other.overlaps(range),
+        (None, _) | (_, None) => true,
+    };
+    if let Some(other) = known.partitions.values().find(clashes) {
+        return Err(Error::conflict(format!(
+            "Can not recover partition[{}]. Partition item conflict with partition[{}]",
+            partition.name, other.name
+        )));
+    }
+    if known.partitions.len() >= limits::MAX_PARTITIONS_PER_TABLE {
+        let most = limits::MAX_PARTITIONS_PER_TABLE;
+        return Err(Error::limit(format!("table '{}' has {most} partitions, which is the limit", known.name)));
+    }
+    known_table_mut(state, db, table)?.partitions.insert(partition.id, partition);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::fixtures::Sample;
+    use crate::command::Command;
+    use crate::definition::Definition;
+    use crate::error::ErrorKind;
+    use coffer_proto::ids::PartitionId;
+
+    fn define(definition: Definition) -> Command {
+        Command::Define(definition)
+    }
+
+    fn recover(entry: u64, name: Option<&str>) -> Command {
+        define(Definition::Recover { entry, name: name.map(str::to_owned), now_ms: 77, views: None })
+    }
+
+    #[test]
+    fn a_table_comes_back_as_it_was_unless_its_name_is_taken() {
+        let mut sample = Sample::new();
+        let (db, table) = (sample.db, sample.table);
+        let before = sample.table().clone();
+        let load = sample.begin("l");
+        sample.ok(&define(Definition::RecycleTable { db, table, now_ms: 50 }));
+        assert!(sample.state.databases[&db].tables.is_empty());
+        assert_eq!(sample.state.claimed_tablets().len(), 4);
+        let new = sample.new_table("t");
+        sample.create(&Command::CreateTable(new));
+        assert_eq!(sample.refused(&recover(table.0, None)).number(), 1050);
+        sample.ok(&recover(table.0, Some("old")));
+        let back = sample.table();
+        assert_eq!((back.name.as_str(), &back.partitions), ("old", &before.partitions));
+        assert!(sample.state.bin.is_empty());
+        // A load that was open meanwhile goes on.
+        let p1 = sample.partition("p1");
+        let commit = Command::CommitTransaction {
+            transaction: load,
+            partitions: vec![p1],
+            rows: 1,
+            tablets: Vec::new(),
+            missed: Vec::new(),
+            now_ms: 1,
+        };
+        sample.ok(&commit);
+        sample.refuses(&recover(table.0, None), ErrorKind::NotFound, "nothing in the recycle bin");
+    }
+
+    #[test]
+    fn a_partition_comes_back_unless_something_is_in_its_place() {
+        let mut sample = Sample::new();
+        let (db, table, p1) = (sample.db, sample.table, sample.partition("p1"));
+        let drop = |partition| define(Definition::DropPartition { db, table, partition, recycle_ms: Some(1) });
+        sample.ok(&drop(p1));
+        sample.ok(&recover(p1.0, None));
+        assert_eq!(sample.partition("p1"), p1);
+        sample.ok(&drop(p1));
+        let p2 = sample.partition("p2");
+        sample.ok(&define(Definition::RenamePartition { db, table, partition: p2, name: "p1".to_owned() }));
+        sample.refuses(&recover(p1.0, None), ErrorKind::AlreadyExists, "partition[p1] already exist in table[t]");
+        sample.ok(&recover(p1.0, Some("p0")));
+        assert_eq!(sample.partition("p0"), p1);
+        sample.ok(&drop(p1));
+        let range = sample.state.bin[&p1.0].what.tablets().count();
+        assert_eq!(range, 2);
+        let Dropped::Partition { partition, .. } = sample.state.bin[&p1.0].what.clone() else { panic!() };
+        let new = crate::command::NewPartition {
+            name: "new".to_owned(),
+            range: partition.range,
+            replication_num: 2,
+            placement: sample.placement(),
+        };
+        sample.ok(&define(Definition::AddPartitions { db, table, partitions: vec![new], now_ms: 1 }));
+        sample.refuses(&recover(p1.0, None), ErrorKind::Conflict, "Partition item conflict with partition[new]");
+    }
+
+    #[test]
+    fn what_is_dropped_for_good_leaves_nothing_that_nobody_could_bring_back() {
+        let mut sample = Sample::new();
+        let (db, table, p1) = (sample.db, sample.table, sample.partition("p1"));
+        sample.ok(&define(Definition::DropPartition { db, table, partition: p1, recycle_ms: Some(1) }));
+        let other = sample.new_table("other");
+        let Outcome::Created(other) = sample.ok(&Command::CreateTable(other)) else { panic!("no id") };
+        sample.ok(&define(Definition::RecycleTable { db, table: TableId(other), now_ms: 1 }));
+        assert_eq!(sample.state.bin.len(), 2);
+        sample.ok(&Command::DropTable { db, table });
+        assert_eq!(sample.state.bin.keys().copied().collect::<Vec<_>>(), [other]);
+        sample.ok(&Command::DropDatabase { db });
+        assert!(sample.state.bin.is_empty() && sample.state.claimed_tablets().is_empty());
+    }
+
+    #[test]
+    fn the_data_of_a_table_without_partitions_is_exchanged() {
+        let mut sample = Sample::new();
+        let db = sample.db;
+        let mut new = sample.new_table("plain");
+        new.partition_columns.clear();
+        new.partitions.truncate(1);
+        (new.partitions[0].name, new.partitions[0].range) = ("plain".to_owned(), None);
+        let table = TableId(sample.create(&Command::CreateTable(new)));
+        let only = |sample: &Sample| -> Partition {
+            let mut all = sample.state.databases[&db].tables[&table].partitions.values();
+            let first = all.next().unwrap().clone();
+            assert!(all.next().is_none());
+            first
+        };
+        let now = only(&sample);
+        let restored_over = Partition { id: PartitionId(7), name: "before".to_owned(), ..now.clone() };
+        put(&mut sample.state, Dropped::Partition { db, table, partition: restored_over }, 5);
+        sample.refuses(&recover(7, Some("old")), ErrorKind::Invalid, "has no partitions");
+        let earlier = define(Definition::Recover { entry: 7, name: None, now_ms: 0, views: None });
+        sample.refuses(&earlier, ErrorKind::Conflict, "Partition item conflict");
+        sample.ok(&recover(7, None));
+        assert_eq!((only(&sample).id.0, only(&sample).name.as_str()), (7, "plain"));
+        assert_eq!(sample.state.bin.keys().copied().collect::<Vec<_>>(), [now.id.0]);
+        assert_eq!(sample.state.bin[&now.id.0].dropped_ms, 77);
+        // And back again.
+        sample.ok(&recover(now.id.0, None));
+        assert_eq!(only(&sample), now);
+        // Also while a load is on its way into it, which it keeps.
+        let known = known_table_mut(&mut sample.state, db, table).unwrap();
+        known.partitions.values_mut().for_each(|partition| partition.committed_version += 1);
+        let loading = only(&sample);
+        sample.ok(&recover(7, None));
+        sample.ok(&recover(now.id.0, None));
+        assert_eq!(only(&sample), loading);
+    }
+
+    #[test]
+    fn a_view_comes_back_where_its_name_is_free() {
+        let mut sample = Sample::new();
+        let db = sample.db;
+        let view = View {
+            id: TableId(0),
+            name: "v".to_owned(),
+            columns: Vec::new(),
+            query: "SELECT 1".to_owned(),
+            comment: String::new(),
+            created_ms: 1,
+        };
+        let create = define(Definition::CreateView(crate::definition::NewView { db, view, replace: false }));
+        let first = sample.create(&create);
+        let drop = |view| define(Definition::DropView { db, view: TableId(view), recycle_ms: Some(3) });
+        sample.ok(&drop(first));
+        let second = sample.create(&create);
+        assert_eq!(sample.refused(&recover(first, None)).number(), 1050);
+        sample.ok(&recover(first, Some("w")));
+        assert_eq!(sample.state.databases[&db].view("w").unwrap().id.0, first);
+        sample.ok(&drop(second));
+        assert_eq!(sample.state.bin[&second].what.kind(), "View");
+        assert!(sample.state.bin[&second].what.tablets().next().is_none());
+    }
+
+    #[test]
+    fn a_database_comes_back_with_all_that_was_in_it() {
+        let mut sample = Sample::new();
+        let db = sample.db;
+        sample.begin("l");
+        let job = sample.backup();
+        let drop = define(Definition::RecycleDatabase { db, now_ms: 1 });
+        sample.refuses(&drop, ErrorKind::Conflict, "in use by job");
+        let error = crate::catalog::job::JobError { kind: "CANCELLED".to_owned(), message: "user".to_owned() };
+        sample.ok(&Command::CancelJob { job, error, now_ms: 1 });
+        sample.ok(&drop);
+        assert!(sample.state.databases.is_empty() && sample.state.transactions.len() == 1);
+        sample.create(&Command::CreateDatabase { name: "db".to_owned() });
+        assert_eq!(sample.refused(&recover(db.0, None)).number(), 1007);
+        sample.ok(&recover(db.0, Some("again")));
+        assert_eq!(sample.table().partitions.len(), 2);
+        sample.ok(&Command::JobCleaned { job });
+        sample.ok(&drop);
+        // Whoever looked before it came back and was dropped again does not take it away.
+        sample.ok(&define(Definition::Erase { entries: vec![db.0], upto_ms: Some(0) }));
+        assert_eq!(sample.state.bin.len(), 1);
+        sample.ok(&define(Definition::Erase { entries: vec![db.0, 1], upto_ms: Some(1) }));
+        assert!(sample.state.bin.is_empty() && sample.state.transactions.is_empty());
+        assert!(sample.state.claimed_tablets().is_empty());
+    }
+
+    #[test]
+    fn namesakes_push_nothing_out_and_of_very_many_the_oldest_and_the_youngest_stay() {
+        let mut sample = Sample::new();
+        let db = sample.db;
+        let view = |id| View {
+            id: TableId(id),
+            name: "v".to_owned(),
+            columns: Vec::new(),
+            query: "SELECT 1".to_owned(),
+            comment: String::new(),
+            created_ms: 0,
+        };
+        let most = limits::MAX_NAMESAKES_IN_BIN as u64;
+        for id in 1..=most {
+            put(&mut sample.state, Dropped::View { db, view: view(id) }, id);
+            assert_eq!(sample.state.bin.len() as u64, id);
+        }
+        for id in most + 1..=most + 10 {
+            put(&mut sample.state, Dropped::View { db, view: view(id) }, id);
+        }
+        let kept: Vec<u64> = sample.state.bin.keys().copied().collect();
+        assert_eq!(kept.len() as u64, most);
+        assert!(kept.starts_with(&[1, 2, 3]) && kept.ends_with(&[most + 8, most + 9, most + 10]));
+    }
+}

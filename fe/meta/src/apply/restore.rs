@@ -1,0 +1,365 @@
+//! Restore jobs: the plan gets its ids, and one entry switches every restored table at once.
+
+use super::job::{check_tablets, forget_old_jobs, in_state, no_way, unknown};
+use super::recycle_bin;
+use crate::catalog::database::Database;
+use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView};
+use crate::catalog::map::Map;
+use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::table::{Partition, Table, reserve_periods};
+use crate::catalog::view::View;
+use crate::command::{NewRestore, Outcome, RestoreStep};
+use crate::error::{self, Error, Result};
+use crate::feature_version;
+use crate::lookup::job_in_the_way;
+use crate::state::State;
+use coffer_proto::ids::{BackendId, JobId, PartitionId, TableId, TabletId};
+
+pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
+    let database = state.databases.get(&new.db).ok_or_else(|| error::unknown_database(&new.db.to_string()))?;
+    let repository = state
+        .repositories
+        .get(&new.repository)
+        .ok_or_else(|| Error::not_found(format!("Repository {} does not exist", new.repository)))?;
+    if let Some(job) = state.running_job(new.db) {
+        return Err(job_in_the_way(&job, &new.label));
+    }
+    for (at, target) in new.targets.iter().enumerate() {
+        check_target(state, database, target)?;
+        if new.targets[..at].iter().any(|other| other.table.name == target.table.name) {
+            return Err(Error::invalid(format!("Duplicated table: {}", target.table.name)));
+        }
+    }
+    for (at, target) in new.views.iter().enumerate() {
+        free_for_view(database, target)?;
+        let name = &target.view.name;
+        let table = new.targets.iter().any(|other| other.table.name == *name);
+        if table || new.views[..at].iter().any(|other| other.view.name == *name) {
+            return Err(Error::invalid(format!("Duplicated table: {name}")));
+        }
+    }
+    check_tablets(state, new.targets.iter().map(|target| target.table.tablets().count()).sum(), "restore")?;
+    let (db_name, repository_name) = (database.name.clone(), repository.name.clone());
+    let id = JobId(state.take_id());
+    let targets = new.targets.iter().map(|target| with_ids(state, target)).collect();
+    let views = new.views.iter().map(|target| {
+        let view = View { id: TableId(state.take_id()), ..target.view.clone() };
+        RestoreView { view, replaces: target.replaces }
+    });
+    let views = views.collect();
+    let job = RestoreJob {
+        id,
+        label: new.label.clone(),
+        timestamp: new.timestamp.clone(),
+        db: new.db,
+        db_name,
+        repository: new.repository,
+        repository_name,
+        objects: new.objects.clone(),
+        properties: new.properties.clone(),
+        timeout_s: new.timeout_s,
+        targets,
+        views,
+        manifests: new.manifests.clone(),
+        state: RestoreState::Pending,
+        times: JobTimes { created: new.now_ms, ..JobTimes::default() },
+        bytes: new.bytes,
+        files: new.files,
+        shares: new.shares.clone(),
+        error: None,
+        cleaned: false,
+        options: new.options.clone(),
+        moves: Vec::new(),
+        repeats: 0,
+        warnings: new.warnings.clone(),
+        used_ms: 0,
+    };
+    state.restores.insert(id, job);
+    forget_old_jobs(state, new.db);
+    Ok(Outcome::Created(id.0))
+}
+
+fn check_target(state: &State, database: &Database, target: &RestoreTarget) -> Result<()> {
+    let name = &target.table.name;
+    free_place(database, target)?;
+    let tablets = target.table.tablets().count();
+    if target.sources.iter().any(|(index, _)| index.0 as usize >= tablets) || target.sources.len() != tablets {
+        return Err(Error::bug(format!("the plan of table '{name}' does not name one source for each tablet")));
+    }
+    for (partition, tablet) in target.table.tablets() {
+        if tablet.replicas.is_empty() {
+            return Err(Error::bug(format!("a tablet of partition {} without replicas", partition.name)));
+        }
+        if let Some(gone) = tablet.replicas.iter().find(|backend| !state.backends.contains_key(backend)) {
+            return Err(Error::conflict(format!("backend {gone} was dropped meanwhile; try again")));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the table that a target goes into, or takes the place of, is there; or else that nothing has its name.
+fn free_place(database: &Database, target: &RestoreTarget) -> Result<()> {
+    let name = &target.table.name;
+    match target.into.or(target.replaces) {
+        None if database.has(name) => Err(error::table_exists(name)),
+        Some(existing) if !database.tables.contains_key(&existing) => Err(error::unknown_table(name)),
+        None | Some(_) => Ok(()),
+    }
+}
+
+/// Whether the name of a view is free, or that of a view which may give way.
+fn free_for_view(database: &Database, target: &RestoreView) -> Result<()> {
+    let name = &target.view.name;
+    if database.table(name).is_some() || (!target.replaces && database.view(name).is_some()) {
+        return Err(error::table_exists(name));
+    }
+    Ok(())
+}
+
+/// The target with new ids, in order: table, then each partition followed by its tablets.
+fn with_ids(state: &mut State, target: &RestoreTarget) -> RestoreTarget {
+    let id = target.into.unwrap_or_else(|| TableId(state.take_id()));
+    let mut tablets = Vec::new();
+    let mut partitions = Map::new();
+    for partition in target.table.partitions.values() {
+        let mut made = partition.clone();
+        made.id = PartitionId(state.take_id());
+        for tablet in &mut made.tablets {
+            tablet.id = TabletId(state.take_id());
+            tablets.push(tablet.id);
+        }
+        partitions.insert(made.id, made);
+    }
+    // `check_target` has seen that every index is in range.
+    let sources = target.sources.iter().map(|(index, source)| (tablets[index.0 as usize], *source)).collect();
+    let table = Table { id, partitions, ..target.table.clone() };
+    RestoreTarget { table, into: target.into, sources, replaces: target.replaces }
+}
+
+pub(super) fn advance(state: &mut State, id: JobId, (from, to): (&str, RestoreStep), now_ms: u64) -> Result<Outcome> {
+    let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
+    in_state(id, job.state.name(), from)?;
+    let next = match to {
+        RestoreStep::Snapshoting => RestoreState::Snapshoting,
+        RestoreStep::Download => RestoreState::Download,
+        RestoreStep::Downloading => RestoreState::Downloading { done: Vec::new() },
+        RestoreStep::Commit => RestoreState::Commit,
+        RestoreStep::Committing => RestoreState::Committing,
+        RestoreStep::Finished => RestoreState::Finished,
+    };
+    if job.state.is_over() || next.step() != job.state.step() + 1 {
+        return Err(no_way(id, job.state.name(), next.name()));
+    }
+    if next == RestoreState::Committing {
+        switch(state, id, now_ms)?;
+    }
+    let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
+    match to {
+        RestoreStep::Snapshoting => job.times.meta_prepared = now_ms,
+        RestoreStep::Download => job.times.snapshot_finished = now_ms,
+        RestoreStep::Commit => job.times.transfer_finished = now_ms,
+        RestoreStep::Finished => job.times.finished = now_ms,
+        RestoreStep::Downloading | RestoreStep::Committing => {}
+    }
+    job.state = next;
+    Ok(Outcome::Done)
+}
+
+/// All targets take their places, or none does.
+fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
+    let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
+    let (db, options, views) = (job.db, job.options.clone(), job.views.clone());
+    let targets: Vec<RestoreTarget> = job.targets.iter().map(|target| placed(job, target)).collect();
+    let database = state.databases.get_mut(&db).ok_or_else(|| error::unknown_database(&db.to_string()))?;
+    for target in &targets {
+        free_place(database, target).map_err(|error| match target.into.or(target.replaces) {
+            Some(_) => Error::conflict(format!("table '{}' was dropped during its restore", target.table.name)),
+            None => error,
+        })?;
+        if let Some(existing) = target.into.and_then(|into| database.tables.get(&into)) {
+            fits_still(existing, target, options.clean_partitions)?;
+        }
+    }
+    for target in &views {
+        free_for_view(database, target)?;
+    }
+    let mut gone = Vec::new();
+    for mut target in targets {
+        for partition in target.table.partitions.values_mut() {
+            partition.visible_ms = now_ms;
+        }
+        if let Some(existing) = target.into.and_then(|into| database.tables.get_mut(&into)) {
+            existing.had_deletes |= target.table.had_deletes;
+            // Otherwise the backends have rewritten the files for this table.
+            if state.rules < feature_version::COLUMN_HISTORY
+                || existing.schema.stored_otherwise(&target.table.schema).is_none()
+            {
+                existing.schema.take_files_of(&target.table.schema);
+            }
+            let new = &target.table.partitions;
+            let goes = |old: &Partition| options.clean_partitions || is_among(new, &old.name);
+            let leaving: Vec<PartitionId> =
+                existing.partitions.values().filter(|old| goes(old)).map(|old| old.id).collect();
+            for id in leaving {
+                let (table, old) = (existing.id, existing.partitions.remove(&id));
+                gone.extend(old.map(|partition| Dropped::Partition { db, table, partition }));
+            }
+            for partition in target.table.partitions.into_values() {
+                existing.partitions.insert(partition.id, partition);
+            }
+            let periods = options.reserves.iter().filter(|(table, _)| *table == existing.id);
+            periods.for_each(|(_, periods)| reserve_periods(&mut existing.properties, periods));
+        } else {
+            let replaced = target.replaces.and_then(|replaced| database.tables.remove(&replaced));
+            gone.extend(replaced.map(|table| Dropped::Table { db, table }));
+            target.table.created_ms = now_ms;
+            database.tables.insert(target.table.id, target.table);
+        }
+    }
+    for table in &options.drop_tables {
+        gone.extend(database.tables.remove(table).map(|table| Dropped::Table { db, table }));
+    }
+    let mut gone_views = Vec::new();
+    for RestoreView { view, .. } in views {
+        if let Some(before) = database.view(&view.name).map(|before| before.id) {
+            gone_views.extend(database.views.remove(&before));
+        }
+        database.views.insert(view.id, View { created_ms: now_ms, ..view });
+    }
+    gone_views.extend(options.drop_views.iter().filter_map(|view| database.views.remove(view)));
+    if options.settles {
+        gone.extend(gone_views.into_iter().map(|view| Dropped::View { db, view }));
+    }
+    if options.recycle {
+        let warnings = if state.rules < feature_version::WHOLE_BIN {
+            let lost = recycle_bin::legacy_recycle(state, gone, now_ms);
+            if options.settles { lost } else { Vec::new() }
+        } else {
+            let behind = gone.iter().filter(|one| !recycle_bin::is_settled(one)).map(comes_back_behind).collect();
+            gone.into_iter().for_each(|one| recycle_bin::put(state, one, now_ms));
+            behind
+        };
+        if let Some(job) = state.restores.get_mut(&id) {
+            job.warnings.extend(warnings);
+        }
+    }
+    Ok(())
+}
+
+/// The leader has waited for its loads, see `job::restore`.
+fn comes_back_behind(gone: &Dropped) -> String {
+    format!(
+        "{} '{}', which the restore replaced or dropped, is in the recycle bin with a load that too few of its replicas have \
+         published; should RECOVER bring it back, that load becomes visible when they have",
+        gone.kind().to_ascii_lowercase(),
+        gone.name()
+    )
+}
+
+/// The target with its replicas where they are after all moves.
+fn placed(job: &RestoreJob, target: &RestoreTarget) -> RestoreTarget {
+    let mut target = target.clone();
+    if !job.moves.is_empty() {
+        for tablet in target.table.partitions.values_mut().flat_map(|partition| &mut partition.tablets) {
+            tablet.replicas = job.replicas(tablet);
+        }
+    }
+    target
+}
+
+fn is_among(partitions: &Map<PartitionId, Partition>, name: &str) -> bool {
+    partitions.values().any(|partition| partition.name.eq_ignore_ascii_case(name))
+}
+
+/// The table may have changed since the submit: columns must be as they were, and partitions must not overlap.
+fn fits_still(existing: &Table, target: &RestoreTarget, alone: bool) -> Result<()> {
+    let changed = |what: &str| {
+        let name = &existing.name;
+        Err(Error::conflict(format!("table '{name}' was changed during its restore: {what}; run the restore again")))
+    };
+    let kinds = |table: &Table| -> Vec<_> {
+        let columns = table.schema.columns.iter();
+        columns.map(|column| (column.name.to_ascii_lowercase(), column.kind, column.nullable, column.key)).collect()
+    };
+    if kinds(existing) != kinds(&target.table) {
+        return changed("its columns are others");
+    }
+    let new = &target.table.partitions;
+    let stay = existing.partitions.values().filter(|old| !alone && !is_among(new, &old.name));
+    for old in stay {
+        let overlaps = |partition: &&Partition| match (&old.range, &partition.range) {
+            (Some(old), Some(new)) => old.overlaps(new),
+            (None, _) | (_, None) => true,
+        };
+        if let Some(partition) = new.values().find(overlaps) {
+            return changed(&format!("partition {} overlaps the restored {}", old.name, partition.name));
+        }
+    }
+    Ok(())
+}
+
+/// Other backends take over from one that is lost. Once tablets are being put in force there is no time to download
+/// again: the replicas that are left must do.
+pub(super) fn move_replicas(
+    state: &mut State,
+    id: JobId,
+    from: BackendId,
+    to: &[(TabletId, BackendId)],
+) -> Result<Outcome> {
+    let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
+    let step = job.state.step();
+    if step > RestoreState::Commit.step() || (step == RestoreState::Commit.step() && !to.is_empty()) {
+        return Err(Error::conflict(format!("job {id} is {}: replicas cannot move any more", job.state.name())));
+    }
+    let mut moved = 0;
+    for (_, tablet) in job.targets.iter().flat_map(|target| target.table.tablets()) {
+        let replicas = job.replicas(tablet);
+        if !replicas.contains(&from) {
+            continue;
+        }
+        moved += 1;
+        let next = to.binary_search_by_key(&tablet.id, |(tablet, _)| *tablet).ok().map(|at| to[at].1);
+        match next {
+            Some(next) if replicas.contains(&next) || !state.backends.contains_key(&next) => {
+                return Err(Error::conflict(format!("backend {next} cannot take tablet {}", tablet.id)));
+            }
+            None if replicas.len() == 1 => {
+                return Err(Error::unavailable(format!("no replica of tablet {} is left", tablet.id)));
+            }
+            Some(_) | None => {}
+        }
+    }
+    if moved == 0 {
+        return Err(Error::conflict(format!("job {id} has nothing on backend {from}")));
+    }
+    if let Some(job) = state.restores.get_mut(&id) {
+        job.moves.push(ReplicaMove { from, to: to.to_vec() });
+    }
+    Ok(Outcome::Done)
+}
+
+pub(super) fn download_done(state: &mut State, id: JobId, parts: &[u32]) -> Result<Outcome> {
+    let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
+    let name = job.state.name();
+    let RestoreState::Downloading { done } = &mut job.state else {
+        return Err(Error::conflict(format!("job {id} is {name}, not DOWNLOADING")));
+    };
+    for part in parts {
+        if let Err(at) = done.binary_search(part) {
+            done.insert(at, *part);
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+/// Nothing is switched yet, and what the other tasks put in force stays claimed by the job.
+pub(super) fn download_again(state: &mut State, id: JobId, done: &[u32]) -> Result<Outcome> {
+    let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
+    in_state(id, job.state.name(), RestoreState::Commit.name())?;
+    job.state = RestoreState::Downloading { done: done.to_vec() };
+    job.repeats += 1;
+    Ok(Outcome::Done)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,14 @@
+//! The objects of the catalog as plain values: no locks, no ids handed out, no I/O.
+
+pub mod cluster;
+pub mod database;
+pub mod job;
+pub mod map;
+pub mod name;
+pub mod rate;
+pub mod recycle_bin;
+pub mod table;
+pub mod transaction;
+pub mod view;
+
+pub use recycle_bin as bin;

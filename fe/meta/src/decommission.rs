@@ -1,0 +1,117 @@
+//! What still refers to a backend that leaves, or is replaced. Pure.
+
+use crate::catalog::job::{BackupJob, BackupState, RestoreJob};
+use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::table::{Partition, Table, Tablet};
+use crate::jobs::{JobRef, RunningJob};
+use crate::state::State;
+use coffer_proto::ids::{BackendId, DbId, TableId};
+
+/// A partition, dropped or not.
+#[derive(Debug, Clone, Copy)]
+pub struct Lot<'a> {
+    /// The database of a table that is not in the recycle bin.
+    pub db: Option<DbId>,
+    /// Its table.
+    pub table: TableId,
+    /// The colocation group of a table that is not in the recycle bin.
+    pub group: Option<&'a str>,
+    /// It.
+    pub partition: &'a Partition,
+}
+
+impl Lot<'_> {
+    /// The version that a copy needs to take the place of a replica. Usually that is the visible one. A load may wait for a `lost`
+    /// replica to become visible, and in the recycle bin none becomes visible: there it is the committed one.
+    pub fn version_to_copy(&self, lost: bool) -> u64 {
+        if lost || self.db.is_none() { self.partition.committed_version } else { self.partition.visible_version }
+    }
+
+    /// Whether a tablet is to get more replicas. What is in the recycle bin stays as it is.
+    pub fn lacks_replicas(&self, tablet: &Tablet) -> bool {
+        self.db.is_some() && self.partition.lacks_replicas(tablet)
+    }
+}
+
+/// What refers to a backend.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Leftovers {
+    /// Replicas of tables.
+    pub replicas: u64,
+    /// Replicas of what is in the recycle bin.
+    pub in_bin: u64,
+    /// A job that is not over and has to do with it.
+    pub job: Option<RunningJob>,
+}
+
+impl Leftovers {
+    /// In words, for operators; `None` when there is nothing.
+    pub fn describe(&self) -> Option<String> {
+        let mut parts = Vec::new();
+        if self.replicas > 0 {
+            parts.push(format!("{} tablets of tables", self.replicas));
+        }
+        if self.in_bin > 0 {
+            parts.push(format!("{} tablets in the recycle bin", self.in_bin));
+        }
+        if let Some(job) = &self.job {
+            let kind = job.kind.name();
+            parts.push(format!("{kind} {} with label {}", job.id, job.label));
+        }
+        (!parts.is_empty()).then(|| parts.join(", "))
+    }
+}
+
+impl State {
+    /// All partitions, those in the recycle bin among them.
+    pub fn lots(&self) -> impl Iterator<Item = Lot<'_>> {
+        let live = self.databases.values().flat_map(|database| {
+            database.tables.values().flat_map(move |table| of_table(table, Some(database.id), table.group()))
+        });
+        let dropped = self.bin.values().flat_map(|entry| of_dropped(&entry.what));
+        live.chain(dropped)
+    }
+
+    /// What still refers to a backend.
+    pub fn leftovers(&self, backend: BackendId) -> Leftovers {
+        let mut left = Leftovers::default();
+        for lot in self.lots() {
+            let here = lot.partition.tablets.iter().filter(|tablet| tablet.replicas.contains(&backend)).count() as u64;
+            *(if lot.db.is_some() { &mut left.replicas } else { &mut left.in_bin }) += here;
+        }
+        let uses_backend = |job: &JobRef<'_>| match job {
+            JobRef::Backup(job) => backup_on(job, backend),
+            JobRef::Restore(job) => restore_on(job, backend),
+        };
+        left.job = self.active_jobs().find(uses_backend).map(RunningJob::from);
+        left
+    }
+}
+
+fn of_table<'a>(table: &'a Table, db: Option<DbId>, group: Option<&'a str>) -> impl Iterator<Item = Lot<'a>> {
+    table.partitions.values().map(move |partition| Lot { db, table: table.id, group, partition })
+}
+
+fn of_dropped(what: &Dropped) -> Vec<Lot<'_>> {
+    match what {
+        Dropped::Database(database) => database.tables.values().flat_map(|table| of_table(table, None, None)).collect(),
+        Dropped::Table { table, .. } => of_table(table, None, None).collect(),
+        Dropped::Partition { table, partition, .. } => vec![Lot { db: None, table: *table, group: None, partition }],
+        Dropped::View { .. } => Vec::new(),
+    }
+}
+
+fn backup_on(job: &BackupJob, backend: BackendId) -> bool {
+    let holds = match &job.state {
+        BackupState::UploadSnapshot { holders } => holders.iter().any(|(holder, _)| *holder == backend),
+        BackupState::Uploading { parts } => parts.values().any(|part| part.backend == backend),
+        _ => false,
+    };
+    let pinned = |(_, tablet): (&Partition, &Tablet)| tablet.replicas.contains(&backend);
+    holds || job.tables.iter().any(|table| table.tablets().any(pinned))
+}
+
+fn restore_on(job: &RestoreJob, backend: BackendId) -> bool {
+    let mut tablets = job.targets.iter().flat_map(|target| target.table.tablets());
+    tablets.any(|(_, tablet)| job.replicas(tablet).contains(&backend))
+}

@@ -1,0 +1,98 @@
+//! By which rules the log is applied, and since when.
+//!
+//! During a rolling upgrade frontends of two builds apply the same log and must come to the same state. So a build that
+//! changes what entries do, or adds a kind of them, gives the change a number here. The change holds from the entry
+//! [`Command::UseRules`] on, which the leader writes as soon as every frontend says that it knows these rules
+//! (`raft::upgrade`); until then all go on as before. A frontend that finds newer rules than it knows stops.
+
+use crate::command::{Command, NewRestore};
+use crate::definition::Definition;
+use crate::error::{Error, Result};
+use crate::state::State;
+
+/// The newest rules that this build knows.
+pub const KNOWN: u32 = COLUMN_HISTORY;
+/// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
+/// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
+/// were changed meanwhile is refused.
+pub const WHOLE_BIN: u32 = 1;
+/// A new account gets an id, so that sessions of a dropped one of its name are not taken for its own.
+pub const ACCOUNT_IDS: u32 = 2;
+/// The properties of a table are not changed while it is being restored.
+pub const GUARDED_PROPERTIES: u32 = 3;
+/// A table that `clean_tables` will drop is not altered: renaming it would seem to save it.
+pub const GUARDED_CLEANING: u32 = 4;
+/// A backup or restore may have more tablets than the default of `max_backup_tablets_per_job`.
+pub const LARGER_JOBS: u32 = 5;
+/// A widened SUM column records its earlier types, and a restore rewrites files for a table with a different column history.
+pub const COLUMN_HISTORY: u32 = 5;
+
+/// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
+fn since(state: &State, command: &Command) -> u32 {
+    match command {
+        Command::Define(Definition::ChangeTable(change)) if change.schema.has_widened_sums() => COLUMN_HISTORY,
+        Command::CreateRestore(new) if needs_column_history(state, new) => COLUMN_HISTORY,
+        Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,
+        Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
+        Command::Once { command, .. } => since(state, command),
+        _ => 0,
+    }
+}
+
+fn needs_column_history(state: &State, restore: &NewRestore) -> bool {
+    restore.targets.iter().any(|target| {
+        let existing = target.into.and_then(|into| state.databases.get(&restore.db)?.tables.get(&into));
+        let schema = &target.table.schema;
+        schema.has_widened_sums() || existing.is_some_and(|table| table.schema.stored_otherwise(schema).is_some())
+    })
+}
+
+/// Whether every frontend can apply this.
+pub fn check(state: &State, command: &Command) -> Result<()> {
+    if since(state, command) <= state.rules {
+        return Ok(());
+    }
+    Err(Error::not_supported(
+        "some frontends are of an earlier build, which does not know this change of the metadata: upgrade all of them, \
+         SHOW FRONTENDS lists their versions",
+    ))
+}
+
+/// Whether this build can go on with a state.
+pub fn readable(state: &State) -> Result<()> {
+    if state.rules <= KNOWN {
+        return Ok(());
+    }
+    Err(Error::not_supported(format!(
+        "the metadata follows rules {} of a newer build, this one (version {}) knows them up to {KNOWN}: start the newer build \
+         again",
+        state.rules,
+        env!("CARGO_PKG_VERSION")
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_proto::ids::JobId;
+
+    #[test]
+    fn new_kinds_of_entries_wait_for_the_last_frontend() {
+        let mut state = State::default();
+        let time = Command::JobTime { job: JobId(1), used_ms: 1 };
+        let once = Command::Once { request: "r".to_owned(), now_ms: 1, command: Box::new(time.clone()) };
+        for command in [&time, &once] {
+            assert!(check(&state, command).unwrap_err().message().contains("upgrade all of them"));
+        }
+        check(&state, &Command::CreateDatabase { name: "d".to_owned() }).unwrap();
+        state.rules = WHOLE_BIN;
+        check(&state, &once).unwrap();
+    }
+
+    #[test]
+    fn a_state_of_a_newer_build_is_refused_by_name() {
+        readable(&State { rules: KNOWN, ..State::default() }).unwrap();
+        let error = readable(&State { rules: KNOWN + 1, ..State::default() }).unwrap_err();
+        assert!(error.message().contains("start the newer build again"), "{error}");
+    }
+}

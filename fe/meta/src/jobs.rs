@@ -1,0 +1,268 @@
+//! One model for all job kinds. Code that handles every job uses [`JobRef`] or [`JobKind`] and matches without a wildcard
+//! arm, so the compiler reports each place that a new kind must handle. Each kind is stored in its own map of [`State`].
+
+use crate::catalog::job::{BackupJob, RestoreJob};
+use crate::catalog::map::Map;
+use crate::catalog::table::Table;
+use crate::state::State;
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use serde::Serialize;
+
+/// A job that is not over.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RunningJob {
+    /// Its id.
+    pub id: JobId,
+    /// Its label.
+    pub label: String,
+    /// BACKUP or RESTORE.
+    pub kind: JobKind,
+}
+
+/// Which statement made a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JobKind {
+    /// BACKUP.
+    Backup,
+    /// RESTORE.
+    Restore,
+}
+
+impl JobKind {
+    /// Every kind, in the order of [`State::jobs`].
+    pub const ALL: [JobKind; 2] = [JobKind::Backup, JobKind::Restore];
+
+    /// The name used in messages, metric labels and SHOW PROC paths.
+    pub fn name(self) -> &'static str {
+        match self {
+            JobKind::Backup => "backup",
+            JobKind::Restore => "restore",
+        }
+    }
+}
+
+/// A job of any kind. Serializes as the record itself.
+#[derive(Debug, Clone, Copy, Serialize)]
+#[serde(untagged)]
+pub enum JobRef<'a> {
+    /// A BACKUP job.
+    Backup(&'a BackupJob),
+    /// A RESTORE job.
+    Restore(&'a RestoreJob),
+}
+
+/// A mutable job of any kind, for `apply`.
+pub(super) enum JobMut<'a> {
+    Backup(&'a mut BackupJob),
+    Restore(&'a mut RestoreJob),
+}
+
+impl<'a> JobRef<'a> {
+    /// The kind.
+    pub fn kind(self) -> JobKind {
+        match self {
+            JobRef::Backup(_) => JobKind::Backup,
+            JobRef::Restore(_) => JobKind::Restore,
+        }
+    }
+
+    /// The id, unique across kinds.
+    pub fn id(self) -> JobId {
+        match self {
+            JobRef::Backup(job) => job.id,
+            JobRef::Restore(job) => job.id,
+        }
+    }
+
+    /// The label of the snapshot.
+    pub fn label(self) -> &'a str {
+        match self {
+            JobRef::Backup(job) => &job.label,
+            JobRef::Restore(job) => &job.label,
+        }
+    }
+
+    /// The timestamp of the snapshot.
+    pub fn timestamp(self) -> &'a str {
+        match self {
+            JobRef::Backup(job) => &job.timestamp,
+            JobRef::Restore(job) => &job.timestamp,
+        }
+    }
+
+    /// The database the job runs in.
+    pub fn database(self) -> DbId {
+        match self {
+            JobRef::Backup(job) => job.db,
+            JobRef::Restore(job) => job.db,
+        }
+    }
+
+    /// The repository the job reads or writes.
+    pub fn repository(self) -> RepositoryId {
+        match self {
+            JobRef::Backup(job) => job.repository,
+            JobRef::Restore(job) => job.repository,
+        }
+    }
+
+    /// The state as SHOW prints it.
+    pub fn state_name(self) -> &'static str {
+        match self {
+            JobRef::Backup(job) => job.state.name(),
+            JobRef::Restore(job) => job.state.name(),
+        }
+    }
+
+    /// How much of its timeout the job has used.
+    pub fn used_ms(self) -> u64 {
+        match self {
+            JobRef::Backup(job) => job.used_ms,
+            JobRef::Restore(job) => job.used_ms,
+        }
+    }
+
+    /// Whether the job is neither finished nor cancelled.
+    pub fn is_active(self) -> bool {
+        match self {
+            JobRef::Backup(job) => !job.state.is_over(),
+            JobRef::Restore(job) => !job.state.is_over(),
+        }
+    }
+
+    /// Whether cleanup is complete. Until then every leader runs a driver for the job.
+    pub fn is_cleaned(self) -> bool {
+        match self {
+            JobRef::Backup(job) => job.cleaned,
+            JobRef::Restore(job) => job.cleaned,
+        }
+    }
+
+    /// Whether no work remains or is scheduled, so the record may leave the history.
+    pub fn is_done(self) -> bool {
+        match self {
+            JobRef::Backup(job) => job.is_done(),
+            JobRef::Restore(job) => job.cleaned,
+        }
+    }
+
+    /// Whether the job may still read, write or delete files of its snapshot.
+    pub fn uses_snapshot(self) -> bool {
+        match self {
+            JobRef::Backup(job) => job.works_in_repository(),
+            JobRef::Restore(job) => !job.state.is_over(),
+        }
+    }
+
+    /// Whether backends must keep the tablets of the job.
+    pub fn claims_tablets(self) -> bool {
+        match self {
+            JobRef::Backup(job) => !job.cleaned,
+            JobRef::Restore(job) => !job.state.is_over(),
+        }
+    }
+
+    /// Whether the job has ended but still has files to delete from its repository.
+    pub fn is_cleaning_repository(self) -> bool {
+        !self.is_active() && self.uses_snapshot()
+    }
+
+    /// The tables whose tablets backends must keep for the job.
+    pub fn claimed_tables(self) -> Vec<&'a Table> {
+        if !self.claims_tablets() {
+            return Vec::new();
+        }
+        match self {
+            JobRef::Backup(job) => job.tables.iter().collect(),
+            JobRef::Restore(job) => job.targets.iter().map(|target| &target.table).collect(),
+        }
+    }
+}
+
+impl From<JobRef<'_>> for RunningJob {
+    fn from(job: JobRef<'_>) -> RunningJob {
+        RunningJob { id: job.id(), label: job.label().to_owned(), kind: job.kind() }
+    }
+}
+
+impl State {
+    /// Every job, ordered by kind and then by id.
+    #[deny(unused_variables)]
+    pub fn jobs(&self) -> impl Iterator<Item = JobRef<'_>> {
+        // No `..`: a new field must be listed here. The array length ties a new job map to `JobKind::ALL`.
+        let State {
+            backups,
+            restores,
+            cluster_id: _,
+            rules: _,
+            next_id: _,
+            databases: _,
+            frontends: _,
+            next_frontend: _,
+            requests: _,
+            backends: _,
+            brokers: _,
+            repositories: _,
+            users: _,
+            roles: _,
+            transactions: _,
+            bin: _,
+        } = self;
+        let kinds: [Box<dyn Iterator<Item = JobRef<'_>> + Send + '_>; JobKind::ALL.len()] =
+            [Box::new(backups.values().map(JobRef::Backup)), Box::new(restores.values().map(JobRef::Restore))];
+        kinds.into_iter().flatten()
+    }
+
+    /// The jobs that are neither finished nor cancelled.
+    pub fn active_jobs(&self) -> impl Iterator<Item = JobRef<'_>> {
+        self.jobs().filter(|job| job.is_active())
+    }
+
+    /// The job with this id.
+    pub fn job(&self, id: JobId) -> Option<JobRef<'_>> {
+        JobKind::ALL.into_iter().find_map(|kind| match kind {
+            JobKind::Backup => self.backups.get(&id).map(JobRef::Backup),
+            JobKind::Restore => self.restores.get(&id).map(JobRef::Restore),
+        })
+    }
+
+    /// The job that runs in a database; there is at most one.
+    pub fn running_job(&self, db: DbId) -> Option<RunningJob> {
+        self.active_jobs().find(|job| job.database() == db).map(RunningJob::from)
+    }
+
+    /// A running job that uses a repository.
+    pub fn running_job_on(&self, repository: RepositoryId) -> Option<RunningJob> {
+        self.active_jobs().find(|job| job.repository() == repository).map(RunningJob::from)
+    }
+
+    /// A copy without job records, for formats that write them one at a time.
+    pub fn without_jobs(&self) -> State {
+        let mut state = self.clone();
+        for kind in JobKind::ALL {
+            match kind {
+                JobKind::Backup => state.backups = Map::new(),
+                JobKind::Restore => state.restores = Map::new(),
+            }
+        }
+        state
+    }
+
+    pub(super) fn job_mut(&mut self, id: JobId) -> Option<JobMut<'_>> {
+        let kind = self.job(id)?.kind();
+        match kind {
+            JobKind::Backup => self.backups.get_mut(&id).map(JobMut::Backup),
+            JobKind::Restore => self.restores.get_mut(&id).map(JobMut::Restore),
+        }
+    }
+
+    /// Remove the records that match.
+    pub(super) fn remove_jobs(&mut self, remove: impl Fn(JobRef<'_>) -> bool) {
+        for kind in JobKind::ALL {
+            match kind {
+                JobKind::Backup => self.backups.retain(|_, job| !remove(JobRef::Backup(job))),
+                JobKind::Restore => self.restores.retain(|_, job| !remove(JobRef::Restore(job))),
+            }
+        }
+    }
+}

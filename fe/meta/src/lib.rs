@@ -1,0 +1,24 @@
+//! Everything that is replicated: [`state::State`], the [`command::Command`]s that change it, and the pure function
+//! between them.
+
+pub mod access;
+pub mod account;
+pub mod apply;
+pub mod catalog;
+pub mod command;
+pub mod decommission;
+pub mod definition;
+pub mod error;
+pub mod feature_version;
+#[cfg(any(test, feature = "testing"))]
+pub mod fixtures;
+pub mod jobs;
+pub mod limits;
+pub mod lookup;
+pub mod requests;
+pub mod state;
+mod target_encoding;
+
+pub use decommission as drain;
+pub use feature_version as rules;
+pub use lookup as view;

@@ -1,0 +1,177 @@
+//! Read-only questions asked of the state, answered with the errors that clients know.
+
+use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
+use crate::catalog::database::Database;
+use crate::catalog::name::ObjectName;
+use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::table::{Partition, Table, Tablet};
+use crate::catalog::transaction::{Transaction, TransactionState};
+use crate::catalog::view::View;
+use crate::error::{self, Error, Result};
+use crate::jobs::JobRef;
+use crate::state::State;
+use coffer_proto::ids::{DbId, TableId, TabletId};
+use std::collections::BTreeSet;
+
+pub use crate::jobs::{JobKind, RunningJob};
+
+/// Where a tablet belongs.
+#[derive(Debug, Clone, Copy)]
+pub struct TabletPlace<'a> {
+    /// Database.
+    pub database: &'a Database,
+    /// Table.
+    pub table: &'a Table,
+    /// Partition.
+    pub partition: &'a Partition,
+    /// The tablet.
+    pub tablet: &'a Tablet,
+    /// Its bucket number.
+    pub bucket: usize,
+}
+
+impl State {
+    /// The database with this name.
+    pub fn find_database(&self, name: &str) -> Option<&Database> {
+        self.databases.values().find(|database| database.name == name)
+    }
+
+    /// The database with this name, or error 1049.
+    pub fn database(&self, name: &str) -> Result<&Database> {
+        self.find_database(name).ok_or_else(|| error::unknown_database(name))
+    }
+
+    /// The database given in a statement, else the session's; errors 1049 and 1046.
+    pub fn database_or_current(&self, given: Option<&str>, current: Option<&str>) -> Result<&Database> {
+        self.database(given.or(current).ok_or_else(error::no_database)?)
+    }
+
+    /// A table by name; errors 1049, 1046 and 1051.
+    pub fn table(&self, name: &ObjectName, current: Option<&str>) -> Result<(&Database, &Table)> {
+        let database = self.database_or_current(name.database.as_deref(), current)?;
+        let table = database.table(&name.name).ok_or_else(|| error::unknown_table(&name.name))?;
+        Ok((database, table))
+    }
+
+    /// A table by ids.
+    pub fn table_by_id(&self, db: DbId, table: TableId) -> Option<(&Database, &Table)> {
+        let database = self.databases.get(&db)?;
+        Some((database, database.tables.get(&table)?))
+    }
+
+    /// The repository with this name.
+    pub fn find_repository(&self, name: &str) -> Option<&Repository> {
+        self.repositories.values().find(|repository| repository.name == name)
+    }
+
+    /// The repository with this name, or the known error.
+    pub fn repository(&self, name: &str) -> Result<&Repository> {
+        self.find_repository(name).ok_or_else(|| error::unknown_repository(name))
+    }
+
+    /// The frontend at an address.
+    pub fn frontend_at(&self, host: &str, port: u16) -> Option<&Frontend> {
+        self.frontends.values().find(|frontend| frontend.host == host && frontend.port == port)
+    }
+
+    /// Whether this id belonged to a frontend that was dropped. An id not given yet was not.
+    pub fn was_dropped(&self, frontend: u64) -> bool {
+        (1..self.next_frontend).contains(&frontend) && !self.frontends.contains_key(&frontend)
+    }
+
+    /// The backend added under this address.
+    pub fn backend_at(&self, host: &str, port: u16) -> Option<&Backend> {
+        self.backends.values().find(|backend| backend.host == host && backend.port == port)
+    }
+
+    /// The brokers of a name that a repository uses; an empty group is as good as none.
+    pub fn broker_group(&self, name: &str) -> Result<&BrokerGroup> {
+        let group = self.brokers.get(name).filter(|group| !group.addresses.is_empty());
+        group.ok_or_else(|| error::unknown_broker(name))
+    }
+
+    /// The restore that will change this table, if one runs.
+    pub fn restore_into(&self, table: TableId) -> Option<&crate::catalog::job::RestoreJob> {
+        self.restores
+            .values()
+            .find(|job| !job.state.is_over() && job.targets.iter().any(|target| target.changes(table)))
+    }
+
+    /// The restore that keeps loads out of a partition.
+    pub fn restore_over(&self, table: TableId, partition: &Partition) -> Option<&crate::catalog::job::RestoreJob> {
+        self.restores.values().find(|job| job.keeps_loads_out(table, partition))
+    }
+
+    /// How many partitions that the switch of a restore takes away have loads that nobody sees yet.
+    pub fn unsettled(&self, job: &crate::catalog::job::RestoreJob) -> usize {
+        let Some(database) = self.databases.get(&job.db) else { return 0 };
+        let partitions =
+            database.tables.values().flat_map(|table| table.partitions.values().map(move |one| (table.id, one)));
+        let loading = partitions.filter(|(_, one)| one.committed_version > one.visible_version);
+        loading.filter(|(table, one)| job.takes(*table, one)).count()
+    }
+
+    /// Every view, also those in the recycle bin, with the database that it is or was in.
+    pub fn views(&self) -> impl Iterator<Item = (DbId, &View)> {
+        let live =
+            self.databases.values().flat_map(|database| database.views.values().map(move |view| (database.id, view)));
+        let dropped = self.bin.values().flat_map(|entry| match &entry.what {
+            Dropped::Database(database) => database.views.values().map(|view| (database.id, view)).collect(),
+            Dropped::View { db, view } => vec![(*db, view)],
+            Dropped::Table { .. } | Dropped::Partition { .. } => Vec::new(),
+        });
+        live.chain(dropped)
+    }
+
+    /// The restore that will create a table of this name, if one runs.
+    pub fn restore_creating(&self, db: DbId, name: &str) -> Option<&crate::catalog::job::RestoreJob> {
+        self.restores.values().find(|job| {
+            job.db == db
+                && !job.state.is_over()
+                && (job.targets.iter().any(|target| target.is_new() && target.table.name == name)
+                    || job.views.iter().any(|target| target.view.name == name))
+        })
+    }
+
+    /// The transaction that holds a label of a database: aborted ones have given it back.
+    pub fn transaction_by_label(&self, db: DbId, label: &str) -> Option<&Transaction> {
+        self.transactions.values().rev().find(|transaction| {
+            transaction.db == db
+                && transaction.label == label
+                && !matches!(transaction.state, TransactionState::Aborted { .. })
+        })
+    }
+
+    /// Where a tablet belongs.
+    pub fn tablet(&self, id: TabletId) -> Option<TabletPlace<'_>> {
+        for database in self.databases.values() {
+            for table in database.tables.values() {
+                for partition in table.partitions.values() {
+                    let mut tablets = partition.tablets.iter().enumerate();
+                    if let Some((bucket, tablet)) = tablets.find(|(_, tablet)| tablet.id == id) {
+                        return Some(TabletPlace { database, table, partition, tablet, bucket });
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    /// Every tablet that the catalog or a job that is not cleaned up needs; any other may be dropped by backends.
+    pub fn claimed_tablets(&self) -> BTreeSet<TabletId> {
+        let catalog = self.databases.values().flat_map(|database| database.tables.values());
+        let jobs = self.jobs().flat_map(JobRef::claimed_tables);
+        let dropped = self.bin.values().flat_map(|entry| entry.what.tablets());
+        let claimed = catalog.chain(jobs).flat_map(|table| table.tablets().map(|(_, tablet)| tablet.id));
+        claimed.chain(dropped.map(|tablet| tablet.id)).collect()
+    }
+}
+
+/// What to say when a job is in the way of another.
+pub fn job_in_the_way(job: &RunningJob, label: &str) -> Error {
+    Error::conflict(format!(
+        "Can only run one backup or restore job of a database at same time, current running: label = {} jobId = {}, \
+         to run label = {label}",
+        job.label, job.id
+    ))
+}

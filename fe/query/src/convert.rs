@@ -1,0 +1,201 @@
+//! Conversions of values where MySQL and Arrow differ: a date is the number 20240305 and not a count of days, and the text
+//! of any value is what a client sees. Pure.
+
+use crate::encode;
+use crate::errors::to_engine;
+use coffer_mysql::Value;
+use coffer_table::calendar::{DAY_US, FIRST_DAY, LAST_DAY, date_of, format_datetime, parse_datetime};
+use datafusion::arrow::array::{
+    Array, ArrayRef, AsArray, BooleanArray, Float64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
+};
+use datafusion::arrow::compute::cast;
+use datafusion::arrow::compute::kernels::cast_utils::string_to_datetime;
+use datafusion::arrow::datatypes::{
+    DataType, Date32Type, Decimal128Type, Int64Type, TimeUnit, TimestampMicrosecondType,
+};
+use datafusion::common::Result;
+use std::sync::Arc;
+
+/// The type of DATETIME.
+pub(super) const DATETIME: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
+/// The most fractional digits of a DATETIME.
+pub const MAX_FRACTION: u8 = 6;
+/// Digits of `YYYYMMDDhhmmss`.
+const DATETIME_DIGITS: u8 = 14;
+const SECOND_US: i64 = 1_000_000;
+
+/// Whether this is DATE or DATETIME.
+pub fn has_date(kind: &DataType) -> bool {
+    matches!(kind, DataType::Date32 | DataType::Date64 | DataType::Timestamp(..))
+}
+
+/// Values as a client sees them. A DATETIME has `fraction` digits; if that is unknown, six or none, as each value needs.
+pub fn to_text(values: &ArrayRef, fraction: Option<u8>) -> Result<StringArray> {
+    let kind = values.data_type();
+    if matches!(kind, DataType::Timestamp(..)) {
+        let digits = |micros: i64| fraction.unwrap_or(if micros % SECOND_US == 0 { 0 } else { MAX_FRACTION });
+        let times = to_datetime(values, MAX_FRACTION)?;
+        return Ok(times.iter().map(|time| time.map(|micros| format_datetime(micros, digits(micros)))).collect());
+    }
+    if kind.is_temporal() || kind.is_floating() || kind.is_decimal() || *kind == DataType::Boolean {
+        let rows = encode::rows(&RecordBatch::try_from_iter([("value", Arc::clone(values))])?).map_err(to_engine)?;
+        return Ok(rows.iter().flatten().map(|value| (*value != Value::Null).then(|| value.to_string())).collect());
+    }
+    Ok(cast(values, &DataType::Utf8)?.as_string::<i32>().clone())
+}
+
+/// The type in which a value takes part in arithmetic.
+pub(super) fn number_type(kind: &DataType, fraction: u8) -> DataType {
+    match kind {
+        DataType::Timestamp(..) if fraction > 0 => {
+            DataType::Decimal128(DATETIME_DIGITS + fraction, fraction.cast_signed())
+        }
+        DataType::UInt64 => DataType::Decimal128(20, 0),
+        DataType::Boolean | DataType::Null => DataType::Int64,
+        _ if kind.is_integer() || has_date(kind) => DataType::Int64,
+        _ if kind.is_string() => DataType::Float64,
+        _ => kind.clone(),
+    }
+}
+
+/// Values as operands of arithmetic. A DATETIME keeps `fraction` digits.
+pub fn to_number(values: &ArrayRef, fraction: u8) -> Result<ArrayRef> {
+    let target = number_type(values.data_type(), fraction);
+    Ok(match values.data_type() {
+        DataType::Date32 => Arc::new(values.as_primitive::<Date32Type>().unary::<_, Int64Type>(date_number)),
+        DataType::Timestamp(..) if fraction > 0 => {
+            let numbers = to_datetime(values, MAX_FRACTION)?.unary::<_, Decimal128Type>(|micros| {
+                let whole = i128::from(datetime_number(micros)) * i128::from(SECOND_US);
+                (whole + i128::from(micros.rem_euclid(SECOND_US))) / i128::from(resolution(fraction))
+            });
+            Arc::new(numbers.with_data_type(target))
+        }
+        kind if has_date(kind) => Arc::new(to_datetime(values, MAX_FRACTION)?.unary::<_, Int64Type>(datetime_number)),
+        kind if kind.is_string() => {
+            Arc::new(to_text(values, None)?.iter().map(|text| text.map(leading_number)).collect::<Float64Array>())
+        }
+        _ => cast(values, &target)?,
+    })
+}
+
+/// Values as conditions: true unless zero.
+pub(super) fn to_condition(values: &ArrayRef) -> Result<ArrayRef> {
+    if values.data_type().is_string() {
+        let truth = |text: &str| text.eq_ignore_ascii_case("true") || leading_number(text) != 0.0;
+        return Ok(Arc::new(to_text(values, None)?.iter().map(|text| text.map(truth)).collect::<BooleanArray>()));
+    }
+    Ok(cast(&cast(&to_number(values, 0)?, &DataType::Float64)?, &DataType::Boolean)?)
+}
+
+/// Values as DATETIME, rounded half up to `fraction` digits. An invalid date becomes NULL.
+pub(super) fn to_datetime(values: &ArrayRef, fraction: u8) -> Result<TimestampMicrosecondArray> {
+    let times = if has_date(values.data_type()) {
+        cast(values, &DATETIME)?.as_primitive::<TimestampMicrosecondType>().clone()
+    } else {
+        let parse = if values.data_type().is_numeric() { datetime_of_number } else { datetime_of_text };
+        to_text(values, None)?.iter().map(|text| parse(text?)).collect()
+    };
+    let unit = resolution(fraction);
+    let calendar = i64::from(FIRST_DAY) * DAY_US..(i64::from(LAST_DAY) + 1) * DAY_US;
+    Ok(times.unary_opt(|micros| {
+        micros.checked_add(unit / 2)?.div_euclid(unit).checked_mul(unit).filter(|rounded| calendar.contains(rounded))
+    }))
+}
+
+/// Microseconds between two values of DATETIME(`fraction`).
+pub(super) fn resolution(fraction: u8) -> i64 {
+    10_i64.pow(u32::from(MAX_FRACTION.saturating_sub(fraction)))
+}
+
+/// The fractional digits that a datetime literal is written with.
+pub(super) fn written_fraction(text: &str) -> u8 {
+    let fraction = text.get("YY-M-D h:m:s".len()..).and_then(|time| time.rsplit_once('.')).unwrap_or_default().1;
+    fraction.bytes().take_while(u8::is_ascii_digit).take(MAX_FRACTION.into()).count() as u8
+}
+
+fn date_number(days: i32) -> i64 {
+    let (year, month, day) = date_of(days);
+    i64::from(year) * 10_000 + i64::from(month * 100 + day)
+}
+
+fn datetime_number(micros: i64) -> i64 {
+    let seconds = micros.rem_euclid(DAY_US) / SECOND_US;
+    let time = seconds / 3_600 * 10_000 + seconds / 60 % 60 * 100 + seconds % 60;
+    date_number(micros.div_euclid(DAY_US) as i32) * 1_000_000 + time
+}
+
+/// Reads what loads accept, and also two-digit years, any punctuation in the date, an hour alone and a UTC offset.
+pub(super) fn datetime_of_text(text: &str) -> Option<i64> {
+    let text = text.trim();
+    let parse = |text: &str| parse_datetime(text.as_bytes(), MAX_FRACTION);
+    parse(text).or_else(|| {
+        let leading = text.bytes().take_while(u8::is_ascii_digit).count();
+        let century = match leading {
+            2 | 6 | 12 if text < "70" => "20",
+            2 | 6 | 12 => "19",
+            _ => "",
+        };
+        let separators = if leading <= 4 { 2 } else { 0 };
+        let full = format!("{century}{}", text.replacen(|sign: char| sign.is_ascii_punctuation(), "-", separators));
+        let with_offset = || string_to_datetime(&chrono::Utc, &full).ok().map(|time| time.timestamp_micros());
+        parse(&full).or_else(|| parse(&format!("{full}:00"))).or_else(with_offset)
+    })
+}
+
+/// Reads the digits of a number as `[YY]YYMMDD[hhmmss[.fraction]]`, whose leading zeros are lost.
+pub(super) fn datetime_of_number(digits: &str) -> Option<i64> {
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, "0"));
+    let whole: u64 = whole.parse().ok()?;
+    datetime_of_text(&match whole.checked_ilog10()? + 1 {
+        ..=8 => format!("{whole:06}"),
+        _ => format!("{whole:012}.{fraction}"),
+    })
+}
+
+/// The number that a text begins with: `12.5e1 apples` is 125, and `apples` 0.
+pub(super) fn leading_number(text: &str) -> f64 {
+    let text = text.trim_start();
+    let is_part = |letter: char| letter.is_ascii_digit() || matches!(letter, '+' | '-' | '.' | 'e' | 'E');
+    let end = text.find(|letter| !is_part(letter)).unwrap_or(text.len());
+    (1..=end).rev().find_map(|end| text[..end].parse().ok()).unwrap_or(0.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn datetimes_survive_a_round_trip_through_text_and_numbers(
+            micros in -354_000 * DAY_US..i64::from(LAST_DAY) * DAY_US,
+            fraction in 0..=MAX_FRACTION,
+        ) {
+            let times = TimestampMicrosecondArray::from(vec![micros - micros.rem_euclid(resolution(fraction))]);
+            let values: ArrayRef = Arc::new(times.clone());
+            let text = to_text(&values, Some(fraction)).unwrap();
+            prop_assert_eq!(written_fraction(text.value(0)), fraction);
+            for converted in [to_number(&values, fraction).unwrap(), Arc::new(text)] {
+                prop_assert_eq!(&to_datetime(&converted, fraction).unwrap(), &times);
+            }
+        }
+    }
+
+    #[test]
+    fn texts_begin_with_numbers() {
+        for (text, expected) in [
+            ("10", 10.0),
+            (" -1.5x", -1.5),
+            ("12.5e1 apples", 125.0),
+            ("1e", 1.0),
+            ("2024-01-31", 2024.0),
+            (".5.5", 0.5),
+            ("apples", 0.0),
+            ("", 0.0),
+            ("+", 0.0),
+            ("nan", 0.0),
+        ] {
+            assert!((leading_number(text) - expected).abs() < f64::EPSILON, "{text}");
+        }
+    }
+}

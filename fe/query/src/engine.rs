@@ -1,0 +1,87 @@
+//! The entry point for queries: takes a snapshot of the catalog and runs the statement in a worker process or in this one.
+
+use crate::lookup::Snapshot;
+use crate::scan::source::{Flight, Source};
+use crate::worker::Workers;
+use crate::{Caller, Described, Executor, QueryStream, Request};
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::Meta;
+use coffer_mysql::Column;
+use coffer_stdx::Result;
+use coffer_stdx::time::now_ms;
+use std::sync::Arc;
+
+/// Plans and runs queries; cloned freely.
+#[derive(Clone)]
+pub struct Engine {
+    meta: Meta,
+    pub(super) runner: Runner,
+}
+
+/// Where statements run.
+#[derive(Clone)]
+pub(super) enum Runner {
+    InProcess(Executor),
+    Workers(Workers),
+}
+
+impl Engine {
+    /// An engine that runs queries in this process. `query_memory_mb` then bounds only sorts, joins and aggregates.
+    pub fn new(meta: Meta, backends: Backends, config: &Config) -> Result<Engine> {
+        Engine::over(meta, Arc::new(Flight::new(Arc::new(backends))), config)
+    }
+
+    /// An engine that runs each query in a worker process.
+    pub fn with_workers(meta: Meta, backends: Backends, config: &Config) -> Result<Engine> {
+        Ok(Engine { meta, runner: Runner::Workers(Workers::new(Arc::new(backends), config)?) })
+    }
+
+    pub(super) fn over(meta: Meta, source: Arc<dyn Source>, config: &Config) -> Result<Engine> {
+        Ok(Engine { meta, runner: Runner::InProcess(Executor::new(source, config.query_memory_mb << 20)?) })
+    }
+
+    /// Plan a statement and start it. The rows come from the stream.
+    pub async fn query(&self, caller: &Caller, sql: &str) -> Result<QueryStream> {
+        self.query_at(caller, sql, now_ms()).await
+    }
+
+    /// Like [`Engine::query`] with a given value of `now()`, for a statement that runs as several queries.
+    pub async fn query_at(&self, caller: &Caller, sql: &str, now_ms: u64) -> Result<QueryStream> {
+        let (request, snapshot) = (Request::new(caller, sql, now_ms), self.snapshot(caller));
+        match &self.runner {
+            Runner::InProcess(executor) => executor.query(request, snapshot).await,
+            Runner::Workers(workers) => workers.query(request, snapshot).await,
+        }
+    }
+
+    /// The columns that a query will have. It does not run.
+    pub async fn columns(&self, caller: &Caller, sql: &str) -> Result<Vec<Column>> {
+        let (request, snapshot) = (Request::new(caller, sql, now_ms()), self.snapshot(caller));
+        let empty = match &self.runner {
+            Runner::InProcess(executor) => executor.prepare(request, snapshot).await,
+            Runner::Workers(workers) => workers.prepare(request, snapshot).await,
+        };
+        Ok(empty?.columns)
+    }
+
+    /// Read a query as CREATE VIEW keeps it. Fails on what the caller may not read.
+    pub async fn describe(&self, caller: &Caller, sql: &str) -> Result<Described> {
+        let (request, snapshot) = (Request::new(caller, sql, now_ms()), self.snapshot(caller));
+        match &self.runner {
+            Runner::InProcess(executor) => executor.describe(request, snapshot).await,
+            Runner::Workers(workers) => workers.describe(request, snapshot).await,
+        }
+    }
+
+    pub(super) fn snapshot(&self, caller: &Caller) -> Arc<Snapshot> {
+        Arc::new(Snapshot { state: self.meta.view(State::clone), who: caller.who.clone() })
+    }
+}
+
+impl std::fmt::Debug for Engine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Engine")
+    }
+}

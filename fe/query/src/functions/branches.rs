@@ -1,0 +1,203 @@
+//! The common type of values of which one is chosen: CASE, `if`, `coalesce` and their kin, and the columns of a UNION. Pure.
+
+use super::casts::{Target, cast_to, fraction, kind, resolve};
+use super::compare::align;
+use crate::convert::{DATETIME, has_date};
+use crate::encode::declared_fraction;
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::{DFSchema, Result, ScalarValue, internal_err, plan_datafusion_err, plan_err};
+use datafusion::functions::core;
+use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
+use datafusion::logical_expr::{
+    Case, ColumnarValue, Expr, LogicalPlan, Projection, RecursiveQuery, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
+    Signature, Union, Volatility, lit, when,
+};
+use std::mem::take;
+use std::sync::Arc;
+
+/// The functions.
+pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
+    let function = |name| ScalarUDF::from(Choice { name, signature: Signature::variadic_any(Volatility::Immutable) });
+    ["coalesce", "greatest", "if", "ifnull", "least", "nullif", "nvl"].into_iter().map(function)
+}
+
+fn common_type(kinds: impl IntoIterator<Item = DataType>) -> Result<DataType> {
+    kinds.into_iter().try_fold(DataType::Null, |one, other| {
+        let both = |test: fn(&DataType) -> bool| test(&one) && test(&other);
+        let numbers = both(|kind| kind.is_numeric() || *kind == DataType::Boolean);
+        let scalars = both(|kind| kind.is_primitive() || kind.is_string() || *kind == DataType::Boolean);
+        Ok(match (&one, &other) {
+            _ if one == other => one,
+            _ if both(has_date) => DATETIME,
+            _ if numbers && (one.is_floating() || other.is_floating()) => DataType::Float64,
+            (DataType::Boolean, number) | (number, DataType::Boolean) if numbers => {
+                common_type([DataType::Int8, number.clone()])?
+            }
+            _ if scalars && !numbers => DataType::Utf8,
+            _ => type_union_coercion(&one, &other)
+                .ok_or_else(|| plan_datafusion_err!("{one} and {other} have no common type: cast one of them"))?,
+        })
+    })
+}
+
+/// The most fractional digits, if all are known.
+fn common_fraction(mut fractions: impl Iterator<Item = Option<u8>>) -> Option<u8> {
+    fractions.try_fold(0, |most, digits| Some(digits?.max(most)))
+}
+
+/// Convert values to their common type. Returns its fractional digits if it is a DATETIME(n).
+fn unify(values: Vec<&mut Expr>, schema: &DFSchema) -> Result<Option<u8>> {
+    let common = common_type(values.iter().map(|value| kind(value, schema)))?;
+    let digits = (common == DATETIME).then(|| common_fraction(values.iter().map(|value| fraction(value, schema))));
+    for value in values {
+        *value = cast_to(take(value), &common, schema);
+    }
+    Ok(digits.flatten())
+}
+
+/// Declare the fractional digits of a DATETIME expression, if they are known.
+pub(crate) fn with_fraction(expr: Expr, digits: Option<u8>, schema: &DFSchema) -> Expr {
+    if digits.is_some() && kind(&expr, schema) == DATETIME {
+        resolve(expr, Target::DateTime(digits), schema)
+    } else {
+        expr
+    }
+}
+
+/// A CASE whose results have one type.
+pub(crate) fn case(mut case: Case, schema: &DFSchema) -> Result<Expr> {
+    if let Some(operand) = case.expr.as_deref_mut() {
+        align([operand].into_iter().chain(case.when_then_expr.iter_mut().map(|(when, _)| when.as_mut())), schema)?;
+    }
+    let results = case.when_then_expr.iter_mut().map(|(_, then)| then.as_mut());
+    let digits = unify(results.chain(case.else_expr.as_deref_mut()).collect(), schema)?;
+    Ok(with_fraction(Expr::Case(case), digits, schema))
+}
+
+/// A UNION whose inputs have the same types.
+pub(crate) fn union(union: Union) -> Result<LogicalPlan> {
+    let mut targets = Vec::new();
+    for at in 0..union.schema.fields().len() {
+        let schemas = || union.inputs.iter().map(|input| input.schema());
+        let digits = common_fraction(schemas().map(|schema| fraction(&Expr::from(schema.qualified_field(at)), schema)));
+        targets.push((common_type(schemas().map(|schema| schema.field(at).data_type().clone()))?, digits));
+    }
+    let inputs = union.inputs.into_iter().map(|input| {
+        let schema = Arc::clone(input.schema());
+        let converted = project(Arc::unwrap_or_clone(input), |at, column| {
+            let (common, digits) = &targets[at];
+            conform(column, common, *digits, &schema)
+        });
+        converted.map(Arc::new)
+    });
+    Union::try_new_with_loose_types(inputs.collect::<Result<_>>()?).map(LogicalPlan::Union)
+}
+
+/// A recursive query whose two terms have the types that its references to itself were planned with.
+pub(crate) fn recursion(query: RecursiveQuery) -> Result<LogicalPlan> {
+    let convert = |term: Arc<LogicalPlan>| {
+        let schema = Arc::clone(term.schema());
+        let converted = project(Arc::unwrap_or_clone(term), |at, column| {
+            let field = query.schema.field(at);
+            conform(column, field.data_type(), declared_fraction(field), &schema)
+        });
+        converted.map(Arc::new)
+    };
+    RecursiveQuery::try_new(query.name, convert(query.static_term)?, convert(query.recursive_term)?, query.is_distinct)
+        .map(LogicalPlan::RecursiveQuery)
+}
+
+/// A column in a type; a DATETIME declares exactly these fractional digits, or none.
+fn conform(column: Expr, target: &DataType, digits: Option<u8>, schema: &DFSchema) -> Expr {
+    if *target == DATETIME {
+        resolve(column, Target::DateTime(digits), schema)
+    } else {
+        cast_to(column, target, schema)
+    }
+}
+
+/// A plan with each column converted, under the same names.
+pub(crate) fn project(plan: LogicalPlan, convert: impl Fn(usize, Expr) -> Expr) -> Result<LogicalPlan> {
+    let columns = plan.schema().columns().into_iter().enumerate();
+    let columns = columns.map(|(at, column)| match convert(at, Expr::Column(column.clone())) {
+        same @ Expr::Column(_) => same,
+        converted => converted.alias_qualified(column.relation, column.name),
+    });
+    let columns: Vec<Expr> = columns.collect();
+    if columns.iter().all(|column| matches!(column, Expr::Column(_))) {
+        return Ok(plan);
+    }
+    Projection::try_new(columns, Arc::new(plan)).map(LogicalPlan::Projection)
+}
+
+/// Stands in for a function that returns one of its arguments, until their types are final.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Choice {
+    name: &'static str,
+    signature: Signature,
+}
+
+impl Choice {
+    /// The call in DataFusion's terms.
+    pub(crate) fn resolve(&self, mut args: Vec<Expr>, schema: &DFSchema) -> Result<Expr> {
+        self.return_type(&args.iter().map(|arg| kind(arg, schema)).collect::<Vec<_>>())?;
+        let function = match (self.name, &mut args[..]) {
+            ("if", [condition, then, otherwise]) => {
+                let branch = (Box::new(take(condition)), Box::new(take(then)));
+                return case(Case::new(None, vec![branch], Some(Box::new(take(otherwise)))), schema);
+            }
+            ("nullif", [value, other]) => {
+                let (mut compared, digits) = (value.clone(), fraction(value, schema));
+                align([&mut compared, &mut *other], schema)?;
+                let chosen = if compared == *value && kind(value, schema) == kind(other, schema) {
+                    core::nullif().call(args)
+                } else {
+                    when(compared.eq(take(other)), lit(ScalarValue::Null)).otherwise(take(value))?
+                };
+                return Ok(with_fraction(chosen, digits, schema));
+            }
+            ("greatest", _) => core::greatest(),
+            ("least", _) => core::least(),
+            _ => core::coalesce(),
+        };
+        if function.name() == "coalesce" {
+            let digits = unify(args.iter_mut().collect(), schema)?;
+            return Ok(with_fraction(function.call(args), digits, schema));
+        }
+        let digits = common_fraction(args.iter().map(|arg| fraction(arg, schema)));
+        align(&mut args, schema)?;
+        if args.iter().any(|arg| kind(arg, schema).is_numeric()) {
+            for text in args.iter_mut().filter(|arg| kind(arg, schema).is_string()) {
+                *text = resolve(take(text), Target::Number(0), schema);
+            }
+        }
+        unify(args.iter_mut().collect(), schema)?;
+        Ok(with_fraction(function.call(args), digits, schema))
+    }
+}
+
+impl ScalarUDFImpl for Choice {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        match (self.name, types) {
+            ("nullif", [value, _]) => Ok(value.clone()),
+            ("if", [_, one, other]) | ("ifnull" | "nvl", [one, other]) => common_type([one.clone(), other.clone()]),
+            ("greatest" | "least", _) if types.iter().any(DataType::is_primitive) => {
+                common_type(types.iter().filter(|kind| !kind.is_string()).cloned())
+            }
+            ("coalesce" | "greatest" | "least", [_, ..]) => common_type(types.iter().cloned()),
+            (name, _) => plan_err!("{name}() does not take {} arguments", types.len()),
+        }
+    }
+
+    fn invoke_with_args(&self, _: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        internal_err!("{}() was not resolved", self.name)
+    }
+}

@@ -1,0 +1,210 @@
+//! Conversions as expressions. [`Conversion`] is a function that accepts any type, so that a statement can be planned
+//! before its types are final; [`resolve`] then drops it where it changes nothing, which keeps conditions on plain columns
+//! usable for pushdown and pruning. Pure.
+
+use super::clocks::times_of_day;
+use super::integers;
+use super::times::shaped;
+use crate::convert::{self, DATETIME, MAX_FRACTION, has_date, number_type};
+use crate::encode::{FRACTION, declared_fraction};
+use datafusion::arrow::array::ArrayRef;
+use datafusion::arrow::compute::{cast as cast_array, cast_with_options};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
+use datafusion::common::format::DEFAULT_CAST_OPTIONS;
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Volatility, cast, lit, try_cast,
+};
+use std::sync::Arc;
+
+/// What a value is converted to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Target {
+    /// Text, with this many fractional digits for a DATETIME.
+    Text(Option<u8>),
+    /// An operand of arithmetic, with this many fractional digits for a DATETIME.
+    Number(u8),
+    /// An operand of a bit operator.
+    Bits,
+    Condition,
+    Date,
+    /// A time of day.
+    Time,
+    /// DATETIME(n), or one without declared digits.
+    DateTime(Option<u8>),
+}
+
+impl Target {
+    /// The name of the function.
+    pub(crate) fn name(self) -> String {
+        match self {
+            Target::Text(_) => "as_text".to_owned(),
+            Target::Number(_) => "as_number".to_owned(),
+            Target::Bits => "as_bits".to_owned(),
+            Target::Condition => "as_condition".to_owned(),
+            Target::Time => "as_time".to_owned(),
+            Target::Date => "as_date".to_owned(),
+            Target::DateTime(None) => "as_datetime".to_owned(),
+            Target::DateTime(Some(digits)) => format!("as_datetime{digits}"),
+        }
+    }
+
+    fn result(self, source: &DataType) -> DataType {
+        match self {
+            Target::Text(_) if source.is_primitive() || matches!(source, DataType::Boolean | DataType::Null) => {
+                DataType::Utf8
+            }
+            Target::Text(_) => source.clone(),
+            Target::Number(fraction) => number_type(source, fraction),
+            Target::Bits if *source == DataType::UInt64 => DataType::UInt64,
+            Target::Bits => DataType::Int64,
+            Target::Condition => DataType::Boolean,
+            Target::Time => DataType::Time64(TimeUnit::Microsecond),
+            Target::Date => DataType::Date32,
+            Target::DateTime(_) => DATETIME,
+        }
+    }
+
+    fn function(self) -> ScalarUDF {
+        let signature = Signature::any(1, Volatility::Immutable);
+        ScalarUDF::from(Conversion { target: self, name: self.name(), signature })
+    }
+}
+
+/// The conversions that rewritten statements call by name.
+pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
+    let datetimes = (0..=MAX_FRACTION).map(|digits| Target::DateTime(Some(digits)));
+    let others = [Target::Text(None), Target::Number(0), Target::Bits, Target::Condition];
+    datetimes.chain(others).map(Target::function)
+}
+
+/// The type of an expression; NULL if it has none, which DataFusion reports later.
+pub(crate) fn kind(expr: &Expr, schema: &DFSchema) -> DataType {
+    // Asking DataFusion would visit all operands again for each operator of a chain.
+    if integers::is_chain(expr) { DataType::Int64 } else { expr.get_type(schema).unwrap_or(DataType::Null) }
+}
+
+/// The fractional digits of an expression as a DATETIME, if all its values have the same.
+pub(crate) fn fraction(expr: &Expr, schema: &DFSchema) -> Option<u8> {
+    match kind(expr, schema) {
+        DataType::Timestamp(..) => declared_fraction(&expr.to_field(schema).ok()?.1),
+        DataType::Decimal128(_, scale) => Some(u8::try_from(scale).ok()?.min(MAX_FRACTION)),
+        kind if kind.is_string() || kind.is_floating() => {
+            Some(convert::written_fraction(expr.as_literal()?.try_as_str()??))
+        }
+        _ => Some(0),
+    }
+}
+
+/// Convert an expression whose type is final.
+pub(crate) fn resolve(expr: Expr, target: Target, schema: &DFSchema) -> Expr {
+    let source = kind(&expr, schema);
+    let digits = if has_date(&source) { fraction(&expr, schema) } else { None };
+    let target = match target {
+        Target::Text(None) => Target::Text(digits),
+        Target::Number(0) => Target::Number(digits.unwrap_or(0)),
+        other => other,
+    };
+    let rounds = matches!(target, Target::DateTime(wanted) if wanted != digits);
+    if target.result(&source) == source && !rounds { expr } else { target.function().call(vec![expr]) }
+}
+
+/// `CAST(expr AS target)` with MySQL's meaning.
+pub(crate) fn cast_to(expr: Expr, target: &DataType, schema: &DFSchema) -> Expr {
+    lowered(expr, target, schema, cast)
+}
+
+/// Give a cast MySQL's meaning; other expressions stay.
+pub(crate) fn rewrite(expr: Expr, schema: &DFSchema) -> Expr {
+    match expr {
+        Expr::Cast(inner) => lowered(*inner.expr, inner.field.data_type(), schema, cast),
+        Expr::TryCast(inner) => lowered(*inner.expr, inner.field.data_type(), schema, try_cast),
+        other => other,
+    }
+}
+
+/// Our conversion where Arrow's would differ, then Arrow's (`finish`) for the rest.
+fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, finish: fn(Expr, DataType) -> Expr) -> Expr {
+    // A decimal literal becomes the nearest DOUBLE, which dividing by a power of ten can miss.
+    if let (Expr::Literal(ScalarValue::Decimal128(Some(digits), _, scale), _), DataType::Float64) = (&expr, target)
+        && let Ok(nearest) = format!("{digits}e{}", -i32::from(*scale)).parse::<f64>()
+    {
+        return lit(nearest);
+    }
+    let source = kind(&expr, schema);
+    let step = match target {
+        _ if source.is_null() => None,
+        _ if source == *target => return expr,
+        _ if target.is_string() => Some(Target::Text(None)),
+        _ if target.is_numeric() && has_date(&source) => Some(Target::Number(MAX_FRACTION)),
+        _ if target.is_decimal() && source == DataType::Boolean => Some(Target::Number(0)),
+        DataType::Boolean if !source.is_string() => Some(Target::Condition),
+        DataType::Time64(_) if source.is_numeric() => Some(Target::Time),
+        // A cast would pass the fractional digits on to the DATE.
+        DataType::Date32 if matches!(expr, Expr::ScalarFunction(_)) => Some(Target::Date),
+        DataType::Date32 if !source.is_temporal() => Some(Target::Date),
+        DataType::Timestamp(_, None) if !source.is_temporal() => Some(Target::DateTime(None)),
+        _ => None,
+    };
+    match step {
+        Some(step) if step.result(&source) == *target => resolve(expr, step, schema),
+        Some(step) => finish(resolve(expr, step, schema), target.clone()),
+        None => finish(expr, target.clone()),
+    }
+}
+
+/// The function that converts its one argument.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Conversion {
+    pub(crate) target: Target,
+    name: String,
+    signature: Signature,
+}
+
+impl ScalarUDFImpl for Conversion {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    // Like a cast, it does not show in column names.
+    fn schema_name(&self, args: &[Expr]) -> Result<String> {
+        Ok(args.iter().map(|arg| arg.schema_name().to_string()).collect())
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
+        Ok(self.target.result(&types[0]))
+    }
+
+    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
+        let source = &args.arg_fields[0];
+        let result = self.target.result(source.data_type());
+        let nullable = source.is_nullable() || result.is_temporal() || has_date(source.data_type());
+        let mut field = Field::new(&self.name, result, nullable);
+        if let Target::DateTime(Some(digits)) = self.target {
+            field.set_metadata([(FRACTION.to_owned(), digits.to_string())].into());
+        }
+        Ok(Arc::new(field))
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let values = &args.args[0].to_array(1)?;
+        let converted: ArrayRef = match self.target {
+            Target::DateTime(digits) => Arc::new(convert::to_datetime(values, digits.unwrap_or(MAX_FRACTION))?),
+            _ if values.data_type() == args.return_type() => Arc::clone(values),
+            Target::Text(digits) => Arc::new(convert::to_text(values, digits)?),
+            Target::Number(digits) => convert::to_number(values, digits)?,
+            Target::Bits => {
+                cast_with_options(&convert::to_number(values, 0)?, &DataType::Int64, &DEFAULT_CAST_OPTIONS)?
+            }
+            Target::Condition => convert::to_condition(values)?,
+            Target::Time => Arc::new(times_of_day(&convert::to_text(values, None)?)),
+            Target::Date => cast_array(&convert::to_datetime(values, MAX_FRACTION)?, &DataType::Date32)?,
+        };
+        shaped(&args.args, converted)
+    }
+}

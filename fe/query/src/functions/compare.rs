@@ -1,0 +1,115 @@
+//! Comparisons between different types, as MySQL makes them. A literal takes the type of the other side where that loses
+//! nothing, so that the condition can be pushed down. Datetimes are compared in microseconds (DataFusion's nanoseconds end
+//! in 2262), and a DOUBLE with a decimal as DOUBLE. Pure.
+
+use super::casts::{Target, cast_to, kind, resolve};
+use super::clocks::{SPAN, span};
+use crate::convert::{DATETIME, datetime_of_number, datetime_of_text, has_date, leading_number};
+use coffer_table::calendar::DAY_US;
+use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
+use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
+use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
+use datafusion::logical_expr::{Expr, lit};
+use datafusion::sql::sqlparser::ast::BinaryOperator;
+use std::mem::take;
+
+/// Aligns the comparisons that DataFusion would refuse to plan. The others wait until their types are final.
+#[derive(Debug)]
+pub(crate) struct Comparisons;
+
+impl ExprPlanner for Comparisons {
+    fn plan_binary_op(&self, mut raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
+        use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq, Spaceship};
+        if matches!(raw.op, Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship)
+            && comparison_coercion(&kind(&raw.left, schema), &kind(&raw.right, schema)).is_none()
+        {
+            align([&mut raw.left, &mut raw.right], schema)?;
+        }
+        Ok(PlannerResult::Original(raw))
+    }
+}
+
+/// Convert operands that are compared with each other.
+pub(crate) fn align<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema: &DFSchema) -> Result<()> {
+    let mut operands: Vec<_> = operands.into_iter().map(|expr| (kind(expr, schema), expr)).collect();
+    let typed = operands.iter().filter(|(kind, _)| !kind.is_null());
+    let leader = typed.min_by_key(|(kind, expr)| (expr.as_literal().is_some(), kind.is_string()));
+    let Some(leader) = leader.map(|(kind, _)| kind.clone()) else { return Ok(()) };
+    for (kind, expr) in &mut operands {
+        if let Some(value) = expr.as_literal().map(|value| literal(value, &leader)).transpose()?.flatten() {
+            (*kind, **expr) = (value.data_type(), lit(value));
+        }
+    }
+    let any = |test: fn(&DataType) -> bool| operands.iter().any(|(kind, _)| test(kind));
+    let (text, number, date) = (any(DataType::is_string), any(DataType::is_numeric), any(has_date));
+    let (boolean, time) = (any(|kind| *kind == DataType::Boolean), any(|kind| matches!(kind, DataType::Timestamp(..))));
+    let double = any(DataType::is_floating)
+        || (text && number && !operands.iter().any(|(kind, expr)| is_wide_integer(expr, kind)));
+    for (kind, expr) in operands {
+        let value = take(expr);
+        *expr = if double && !kind.is_floating() && !is_exact_as_float(&value) {
+            cast_to(resolve(value, Target::Number(0), schema), &DataType::Float64, schema)
+        } else if date && (number || boolean) {
+            resolve(value, Target::Number(0), schema)
+        } else if time || (date && text) {
+            cast_to(value, &DATETIME, schema)
+        } else if number && kind == DataType::Boolean {
+            cast_to(value, &DataType::Int64, schema)
+        } else if boolean && !number && kind.is_string() {
+            cast_to(value, &DataType::Boolean, schema)
+        } else {
+            value
+        };
+    }
+    Ok(())
+}
+
+/// An integer that DOUBLE may not hold exactly: text is cast to its type instead.
+fn is_wide_integer(expr: &Expr, kind: &DataType) -> bool {
+    match expr {
+        Expr::Literal(ScalarValue::Int64(Some(number)), _) => number.unsigned_abs() >= 1 << f64::MANTISSA_DIGITS,
+        _ => matches!(kind, DataType::Int64 | DataType::UInt64 | DataType::Decimal128(16.., 0)),
+    }
+}
+
+/// An integer literal that a FLOAT column can be compared with as it is.
+fn is_exact_as_float(expr: &Expr) -> bool {
+    matches!(expr, Expr::Literal(ScalarValue::Int64(Some(number)), _) if number.unsigned_abs() <= 1 << f32::MANTISSA_DIGITS)
+}
+
+/// What a literal means beside a value of another type.
+fn literal(value: &ScalarValue, other: &DataType) -> Result<Option<ScalarValue>> {
+    let dated = |micros: i64| match other {
+        DataType::Date32 if micros % DAY_US == 0 => ScalarValue::Date32(i32::try_from(micros / DAY_US).ok()),
+        _ => ScalarValue::TimestampMicrosecond(Some(micros), None),
+    };
+    if let (ScalarValue::Int64(Some(number)), true) = (value, has_date(other)) {
+        return Ok(datetime_of_number(&number.to_string()).map(dated));
+    }
+    let Some(text) = value.try_as_str().flatten() else { return Ok(None) };
+    Ok(match other {
+        _ if has_date(other) => match datetime_of_text(text) {
+            Some(micros) => Some(dated(micros)),
+            None => return plan_err!("cannot compare a date with '{text}': write a valid 'YYYY-MM-DD [hh:mm:ss]'"),
+        },
+        &SPAN => span(text).map(|micros| ScalarValue::DurationMicrosecond(Some(micros))),
+        DataType::Boolean => Some(value.cast_to(other).unwrap_or_else(|_| number(text))),
+        _ if other.is_floating() => Some(value.cast_to(other).unwrap_or_else(|_| number(text))),
+        _ if other.is_numeric() => Some(number(text)),
+        _ => None,
+    })
+}
+
+/// A quoted number, exact if possible.
+fn number(text: &str) -> ScalarValue {
+    let (whole, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
+    let precision = whole.trim_start_matches(['-', '+']).len() + fraction.len();
+    match (whole.parse::<i64>(), format!("{whole}{fraction}").parse::<i128>()) {
+        (Ok(integer), _) if fraction.is_empty() => integer.into(),
+        (_, Ok(digits)) if precision <= DECIMAL128_MAX_PRECISION.into() => {
+            ScalarValue::Decimal128(Some(digits), precision as u8, fraction.len() as i8)
+        }
+        _ => leading_number(text).into(),
+    }
+}

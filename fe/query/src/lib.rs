@@ -1,0 +1,288 @@
+//! SELECT: a statement goes in as text, batches come out.
+//!
+//! One look at the replicated state pins every table of the statement at its visible version ([`scan::pin`]); the engine plans
+//! against those ([`catalog`], [`scan::table`]); scans leave out partitions that the conditions exclude ([`scan::prune`]), spread over
+//! living replicas ([`scan::assign`]) and stream from backends ([`scan::fetch`], [`scan::source`]), which leave out rows that the conditions
+//! ([`scan::conditions`]) or a join ([`scan::runtime_filter`]) exclude; rows are written as MySQL knows them ([`encode`]).
+//!
+//! The [`Engine`] gives each statement to an [`Executor`], normally in a [`worker`] process whose memory and planning time
+//! are limited. Sorts and aggregates spill to the temporary directory; hash joins and windows must fit in memory.
+//!
+//! Nothing durable is written here; a crash ends the queries that run.
+//!
+//! Modules, bottom to top: `errors`, `zone`, `encode`, `convert`, `thread_pool` | `functions` | `rewrite` | `scan` | `system`,
+//! `catalog`, `statement`, `views`, `lookup`, `plan_size` | `worker` | `engine`.
+
+mod catalog;
+pub mod convert;
+pub mod encode;
+mod engine;
+#[cfg(test)]
+mod engine_tests;
+mod errors;
+#[cfg(test)]
+mod fixtures;
+mod functions;
+mod granted;
+mod lookup;
+mod memory;
+mod plan_size;
+mod rewrite;
+mod scan;
+mod sizing;
+mod stars;
+mod statement;
+mod stream;
+mod system;
+mod system_tables;
+mod thread_pool;
+mod views;
+mod worker;
+mod zone;
+
+pub use coffer_fe_sql::view_text::{
+    in_database as view_in_database, is_same as is_same_view, named as named_by_view, new_texts as new_view_texts,
+    reads as view_reads,
+};
+pub use engine::Engine;
+pub use rewrite::macros::filled;
+pub use stream::QueryStream;
+pub use system_tables::table_names as system_tables;
+pub use views::Described;
+pub use worker::{WORKER_ARGUMENT, run_worker};
+pub use zone::zone;
+
+use catalog::{CATALOG, Catalog, ViewSlots};
+use coffer_fe_meta::account::Who;
+use coffer_stdx::{Error, Result};
+use datafusion::catalog::MemoryCatalogProviderList;
+use datafusion::common::config::Dialect;
+use datafusion::error::DataFusionError;
+use datafusion::execution::memory_pool::TrackConsumersPool;
+use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
+use datafusion::execution::session_state::SessionState;
+use datafusion::execution::{FunctionRegistry, SessionStateBuilder};
+use datafusion::logical_expr::{AggregateUDF, LogicalPlan};
+use datafusion::prelude::{SQLOptions, SessionConfig, SessionContext};
+use datafusion::variable::VarType;
+use errors::from_engine;
+use functions::checksum::Checksum;
+use functions::compare::Comparisons;
+use functions::session::{Division, Variables};
+use futures::{StreamExt, TryStreamExt};
+use lookup::{Lookup, Metadata, Target};
+use scan::pin::Pinned;
+use scan::runtime_filter_rule::SendKeys;
+use scan::source::Source;
+use scan::statistics::Known;
+use serde::{Deserialize, Serialize};
+use sizing::{MERGE_FAN_IN, MIN_PARTITIONS};
+use statement::Parsed;
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use thread_pool::{Lane, YieldOften};
+
+/// Rows of the batches that operators pass on.
+const BATCH_ROWS: usize = 8_192;
+/// Stack of a thread that plans; only what is used takes memory.
+const PLAN_STACK_BYTES: usize = 64 << 20;
+/// How the engine complains of two results of one name, which MySQL allows.
+const SAME_NAMES: &str = "require unique expression names";
+/// Users of memory named in the error when there is not enough.
+const NAMED_CONSUMERS: usize = 3;
+
+/// Who asks, and what the session says.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Caller {
+    /// The user, for `user()` and for what it may read.
+    pub who: Who,
+    /// The current database.
+    pub database: Option<String>,
+    /// The number of the connection.
+    pub connection: u32,
+    /// What `version()` answers.
+    #[serde(skip)]
+    pub version: &'static str,
+    /// Session variables by lower-case name; those of the user with an `@` before the name.
+    pub variables: Arc<BTreeMap<String, String>>,
+    /// Open connections, for a statement about them: rows of `information_schema.processlist`.
+    pub processes: Vec<Vec<Option<String>>>,
+}
+
+/// A statement to plan.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    caller: Caller,
+    sql: String,
+    /// The value of `now()`.
+    now_ms: u64,
+}
+
+impl Request {
+    fn new(caller: &Caller, sql: &str, now_ms: u64) -> Request {
+        Request { caller: caller.clone(), sql: sql.to_owned(), now_ms }
+    }
+}
+
+/// Plans and runs queries in this process; cloned freely.
+#[derive(Clone)]
+struct Executor {
+    source: Arc<dyn Source>,
+    /// What backends told of tables.
+    known: Arc<Known>,
+    /// What every session starts from.
+    base: Arc<SessionState>,
+    lane: Arc<Lane>,
+}
+
+impl Executor {
+    /// `pool_bytes` is what sorts, joins and aggregates may reserve.
+    fn new(source: Arc<dyn Source>, pool_bytes: usize) -> Result<Executor> {
+        let pool = memory::OperatorPool::new(pool_bytes);
+        let named = NonZeroUsize::new(NAMED_CONSUMERS).unwrap_or(NonZeroUsize::MIN);
+        let mut base = RuntimeEnvBuilder::new()
+            .with_memory_pool(Arc::new(TrackConsumersPool::new(pool, named)))
+            .with_max_spill_merge_fan_in(MERGE_FAN_IN)
+            .build_arc()
+            .and_then(base_state)
+            .map_err(|error| from_engine(&error))?;
+        sizing::fit(&mut base.config_mut().options_mut().execution, memory::spill_threshold(pool_bytes));
+        Ok(Executor { source, known: Arc::default(), base: Arc::new(base), lane: Arc::new(Lane::new()?) })
+    }
+
+    /// Plan a statement and start it. The rows come from the stream.
+    async fn query(&self, request: Request, metadata: Arc<dyn Metadata>) -> Result<QueryStream> {
+        let executor = self.clone();
+        on_deep_stack(self.lane.handle().clone(), async move {
+            let mut parsed = statement::parse(&request.sql)?;
+            let headings = parsed.take_headings();
+            let (context, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
+            let run = async { context.execute_logical_plan(plan).await?.execute_stream().await };
+            let batches = run.await.map_err(|error| from_engine(&error))?;
+            let running = executor.lane.run(batches);
+            Ok(QueryStream::new(running.schema(), headings, running.map_err(|error| from_engine(&error)).boxed()))
+        })
+        .await
+    }
+
+    /// Plan a statement without running it. The stream has its columns and no rows.
+    async fn prepare(&self, request: Request, metadata: Arc<dyn Metadata>) -> Result<QueryStream> {
+        let executor = self.clone();
+        on_deep_stack(self.lane.handle().clone(), async move {
+            let mut parsed = statement::parse(&request.sql)?;
+            let headings = parsed.take_headings();
+            let (_, plan) = executor.plan(&request, metadata.as_ref(), parsed).await?;
+            Ok(QueryStream::new(Arc::clone(plan.schema().inner()), headings, futures::stream::empty().boxed()))
+        })
+        .await
+    }
+
+    async fn plan(
+        &self,
+        request: &Request,
+        metadata: &dyn Metadata,
+        mut parsed: Parsed,
+    ) -> Result<(SessionContext, LogicalPlan)> {
+        let caller = &request.caller;
+        let state = self.base.as_ref().clone();
+        let current = caller.database.as_deref();
+        let wanted = parsed.tables(&state, current)?;
+        if !rewrite::groups::are_full(&caller.variables) {
+            parsed.visit(&mut rewrite::groups::Loose);
+        }
+        let mut beneath = views::beneath(metadata, &state, &wanted, current).await?;
+        let target = if wanted.catalog { Target::Catalog } else { Target::Tables };
+        let mut pinned = metadata.lookup(Lookup::new(target, &wanted, current)).await?;
+        pinned.processes.clone_from(&caller.processes);
+        views::pin(metadata, &mut pinned, &mut beneath).await?;
+        parsed.fix_names(&pinned, wanted.catalog);
+        let slots = ViewSlots::default();
+        let context = self.context(state, request, pinned, slots.clone());
+        views::plan(&context, &slots, beneath).await?;
+        let mut plan = plan_statement(&context, parsed.clone()).await;
+        if plan.as_ref().is_err_and(|error| error.message().contains(SAME_NAMES)) {
+            parsed.name_expressions();
+            plan = plan_statement(&context, parsed).await;
+        }
+        let plan = plan.map_err(|error| from_engine(&error))?;
+        Ok((context, plan))
+    }
+
+    fn context(&self, state: SessionState, request: &Request, pinned: Pinned, views: ViewSlots) -> SessionContext {
+        let caller = &request.caller;
+        // Sessions share what they start from, and must not share this: each statement has tables and rights of its own.
+        let catalogs = Arc::new(MemoryCatalogProviderList::new());
+        let mut builder = SessionStateBuilder::new_from_existing(state).with_catalog_list(catalogs);
+        if let Some(config) = builder.config()
+            && let Some(database) = &caller.database
+        {
+            config.options_mut().catalog.default_schema.clone_from(database);
+        }
+        let context = SessionContext::new_with_state(builder.build());
+        context.register_catalog(CATALOG, Arc::new(Catalog::new(pinned, (&self.source, &self.known), &views)));
+        let now_us = i64::try_from(request.now_ms).unwrap_or(0) * 1_000;
+        for function in functions::session::of_session(caller, now_us) {
+            context.register_udf(function);
+        }
+        for (kind, of_user) in [(VarType::System, false), (VarType::UserDefined, true)] {
+            context.register_variable(kind, Arc::new(Variables { values: Arc::clone(&caller.variables), of_user }));
+        }
+        context
+    }
+}
+
+async fn plan_statement(context: &SessionContext, mut parsed: Parsed) -> Result<LogicalPlan, DataFusionError> {
+    plan_size::check_statement(&mut parsed)?;
+    let plan = context.state().statement_to_plan(parsed.into_statement()).await?;
+    plan_size::check_plan(&plan)?;
+    let reading = SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false);
+    reading.verify_plan(&plan)?;
+    Ok(plan)
+}
+
+/// Settings and functions that all sessions share.
+fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError> {
+    let cores = std::thread::available_parallelism().map_or(MIN_PARTITIONS, NonZeroUsize::get);
+    let mut config = SessionConfig::new()
+        .with_batch_size(BATCH_ROWS)
+        .with_target_partitions(cores.max(MIN_PARTITIONS))
+        .with_information_schema(false)
+        .with_create_default_catalog_and_schema(false)
+        .with_default_catalog_and_schema(CATALOG, "");
+    let parser = &mut config.options_mut().sql_parser;
+    parser.dialect = Dialect::MySQL;
+    // Names are compared as written, after `names` gave them the declared case.
+    parser.enable_ident_normalization = false;
+    // `1.10` is exact, as in MySQL.
+    parser.parse_float_as_decimal = true;
+    parser.map_string_types_to_utf8view = false;
+    // NULL sorts below every value.
+    parser.default_null_ordering = "nulls_min".to_owned();
+    let mut state = SessionStateBuilder::new_with_default_features()
+        .with_config(config)
+        .with_runtime_env(runtime)
+        .with_analyzer_rules(rewrite::typing::rules())
+        .with_physical_optimizer_rule(Arc::new(SendKeys))
+        .with_physical_optimizer_rule(Arc::new(YieldOften))
+        .build();
+    state.register_udaf(Arc::new(AggregateUDF::from(Checksum::new())))?;
+    state.register_expr_planner(Arc::new(Comparisons))?;
+    state.register_expr_planner(Arc::new(Division))?;
+    Ok(state)
+}
+
+/// Planning walks expressions by recursion; a thread of its own has the stack for the deepest that
+/// [`coffer_fe_sql`] lets pass.
+async fn on_deep_stack<T: Send + 'static>(
+    runtime: tokio::runtime::Handle,
+    plan: impl Future<Output = Result<T>> + Send + 'static,
+) -> Result<T> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new()
+        .name("plan".to_owned())
+        .stack_size(PLAN_STACK_BYTES)
+        .spawn(move || sender.send(runtime.block_on(plan)).is_ok())
+        .map_err(|error| Error::limit(format!("start a thread for the query: {error}")))?;
+    receiver.await.map_err(|_| Error::bug("the thread that planned the query ended without an answer"))?
+}

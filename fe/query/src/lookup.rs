@@ -1,0 +1,88 @@
+//! Catalog lookups during planning. The frontend answers all lookups of a statement from one snapshot of the replicated
+//! state and checks privileges there, so a query worker receives only what its statement may read.
+
+use crate::rewrite::dialect::Part;
+use crate::scan::pin::Pinned;
+use crate::statement::Wanted;
+use async_trait::async_trait;
+use coffer_fe_meta::account::Who;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::ObjectName;
+use coffer_stdx::Result;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The planner's access to the catalog.
+#[async_trait]
+pub(super) trait Metadata: Send + Sync {
+    /// Resolve names to tables and views.
+    async fn lookup(&self, lookup: Lookup) -> Result<Pinned>;
+}
+
+/// What a lookup returns.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) enum Target {
+    /// The definitions of the names that are views.
+    Views,
+    /// The tables of a statement. The user needs SELECT on each.
+    Tables,
+    /// The same, plus everything that the user sees in `information_schema`.
+    Catalog,
+    /// The tables of a view. The user needs no privilege on them.
+    TablesOfView,
+}
+
+/// The names that one statement or view refers to.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Lookup {
+    target: Target,
+    current: Option<String>,
+    /// Database, if given, and name.
+    names: Vec<(Option<String>, String)>,
+    /// Table and partitions for each name that stands for a PARTITION clause.
+    parts: BTreeMap<String, (String, Vec<String>)>,
+}
+
+impl Lookup {
+    pub(super) fn new(target: Target, wanted: &Wanted, current: Option<&str>) -> Lookup {
+        let names = wanted.names.iter().map(|name| (name.database.clone(), name.name.clone()));
+        let parts = wanted.parts.clone().into_iter().map(|(name, part)| (name, (part.table, part.partitions)));
+        Lookup { target, current: current.map(str::to_owned), names: names.collect(), parts: parts.collect() }
+    }
+}
+
+/// The catalog at the start of a statement, and the user who runs it.
+pub(super) struct Snapshot {
+    pub(super) state: State,
+    pub(super) who: Who,
+}
+
+impl Snapshot {
+    pub(super) fn resolve(&self, lookup: Lookup) -> Result<Pinned> {
+        let (state, current) = (&self.state, lookup.current.as_deref());
+        let names: Vec<_> = lookup.names.into_iter().map(|(database, name)| ObjectName { database, name }).collect();
+        let parts = lookup.parts.into_iter().map(|(name, (table, partitions))| (name, Part { table, partitions }));
+        match lookup.target {
+            Target::Views => {
+                let views = names.iter().filter_map(|name| {
+                    let database = state.find_database(name.database.as_deref().or(current)?)?;
+                    Some((database.name.clone(), database.view(&name.name)?.clone()))
+                });
+                Ok(Pinned { views: views.collect(), ..Pinned::default() })
+            }
+            Target::Tables => Pinned::named(state, &names, &parts.collect(), (current, &self.who)),
+            Target::Catalog => Pinned::everything(state, &names, (current, &self.who)),
+            Target::TablesOfView => {
+                let mut pinned = Pinned::default();
+                pinned.add(state, &names, &parts.collect(), current).map(|()| pinned)
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Metadata for Snapshot {
+    async fn lookup(&self, lookup: Lookup) -> Result<Pinned> {
+        self.resolve(lookup)
+    }
+}

@@ -1,0 +1,328 @@
+//! What MySQL writes otherwise than the engine: functions under another name, the types of casts, and the table DUAL.
+//! Rewritten before planning, with the shapes in [`super::shapes`].
+
+use super::groups;
+use super::macros::{expand, together};
+use super::shapes::{arguments, call, datetime, number, rename, reshape, taken};
+use crate::convert::written_fraction;
+use coffer_stdx::Error;
+use datafusion::sql::sqlparser::ast::{
+    CastKind, CharacterLength, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectNamePart,
+    Query, Select, SetExpr, SetOperator, SetQuantifier, TableAlias, TableFactor, TimezoneInfo, TypedString, Value,
+    VisitorMut,
+};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+/// A number too large for a DOUBLE.
+const ILLEGAL_DOUBLE: u16 = 1367;
+/// Same arguments, another name.
+const RENAMED: [(&str, &str); 20] = [
+    ("any_value", "first_value"),
+    ("approx_count_distinct", "approx_distinct"),
+    ("ceiling", "ceil"),
+    ("char", "chr"),
+    ("curdate", "current_date"),
+    ("curtime", "current_time"),
+    ("lcase", "lower"),
+    ("length", "octet_length"),
+    ("localtime", "now"),
+    ("localtimestamp", "now"),
+    ("mid", "substr"),
+    ("ndv", "approx_distinct"),
+    ("percentile_approx", "approx_percentile_cont"),
+    ("rand", "random"),
+    ("sign", "signum"),
+    ("std", "stddev_pop"),
+    ("stddev", "stddev_pop"),
+    ("sysdate", "now"),
+    ("ucase", "upper"),
+    ("variance", "var_pop"),
+];
+
+/// What the engine calls a function of MySQL.
+pub(crate) fn engine_name(name: &str) -> &str {
+    RENAMED.iter().find(|(mysql, _)| *mysql == name).map_or(name, |(_, engine)| engine)
+}
+
+/// Takes `FROM DUAL` away: a SELECT without a table has one row as well.
+pub(crate) struct Dual;
+
+impl VisitorMut for Dual {
+    type Break = ();
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        if let [only] = &select.from[..]
+            && only.joins.is_empty()
+            && let TableFactor::Table { name, .. } = &only.relation
+            && name.to_string().eq_ignore_ascii_case("dual")
+        {
+            select.from.clear();
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// A table of which a statement reads only some partitions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Part {
+    /// The table.
+    pub(crate) table: String,
+    /// Its partitions, as written.
+    pub(crate) partitions: Vec<String>,
+}
+
+/// Makes `FROM t PARTITION (p)` a table of its own, under a name that no table has: the engine would read the whole table
+/// without a word. Ends at a form that would be read as an alias.
+#[derive(Debug, Default)]
+pub(crate) struct Partitions {
+    /// What stands behind the new names.
+    pub(crate) parts: BTreeMap<String, Part>,
+}
+
+impl VisitorMut for Partitions {
+    type Break = ();
+
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
+        let TableFactor::Table { name, partitions, alias, .. } = factor else { return ControlFlow::Continue(()) };
+        // `t PARTITIONS (p)` and `t PARTITION p` read as an alias.
+        let named = alias.as_ref().is_some_and(|alias| {
+            let name = &alias.name;
+            let word = ["partition", "partitions"].iter().any(|word| name.value.eq_ignore_ascii_case(word));
+            name.quote_style.is_none() && word
+        });
+        if named {
+            return ControlFlow::Break(());
+        }
+        let partitions: Vec<String> = std::mem::take(partitions).into_iter().map(|name| name.value).collect();
+        if let Some(ObjectNamePart::Identifier(table)) = name.0.last_mut().filter(|_| !partitions.is_empty()) {
+            let part = Part { table: table.value.clone(), partitions };
+            // References go on to say the table's name.
+            alias.get_or_insert_with(|| TableAlias {
+                explicit: true,
+                name: table.clone(),
+                columns: Vec::new(),
+                at: None,
+            });
+            let unlike_any_table = format!("{} PARTITION ({})", part.table, part.partitions.join(", "));
+            *table = Ident::with_quote('`', &unlike_any_table);
+            self.parts.insert(unlike_any_table, part);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Ends at what the engine would take for something else, or describe in its own words: a bit literal such as `b'101'`, a
+/// number too large for a DOUBLE, and `INTERSECT ALL`, for which it does not count how often a row is there.
+pub(crate) struct BadLiterals;
+
+impl VisitorMut for BadLiterals {
+    type Break = Error;
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Error> {
+        match counts_rows(&query.body) {
+            Some(what) => ControlFlow::Break(Error::not_supported(format!("{what} ALL is not supported"))),
+            None => ControlFlow::Continue(()),
+        }
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Error> {
+        let Expr::Value(value) = expr else { return ControlFlow::Continue(()) };
+        match &value.value {
+            Value::SingleQuotedByteStringLiteral(bits) | Value::DoubleQuotedByteStringLiteral(bits) => {
+                ControlFlow::Break(Error::not_supported(format!(
+                    "the bit literal b'{bits}' is not supported: write a number, or bytes as x'...'"
+                )))
+            }
+            Value::Number(digits, _)
+                if digits.contains(['e', 'E']) && digits.parse::<f64>().is_ok_and(f64::is_infinite) =>
+            {
+                let text = format!("Illegal double '{digits}' value found during parsing");
+                ControlFlow::Break(Error::invalid(text).numbered(ILLEGAL_DOUBLE))
+            }
+            _ => ControlFlow::Continue(()),
+        }
+    }
+}
+
+fn counts_rows(body: &SetExpr) -> Option<SetOperator> {
+    let SetExpr::SetOperation { op, set_quantifier, left, right } = body else { return None };
+    let all = *op != SetOperator::Union && *set_quantifier == SetQuantifier::All;
+    all.then_some(*op).or_else(|| counts_rows(left)).or_else(|| counts_rows(right))
+}
+
+/// Rewrites the functions and casts of a statement.
+pub(crate) struct Functions;
+
+impl VisitorMut for Functions {
+    type Break = ();
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        groups::reshape(select);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        match expr {
+            Expr::Cast { kind, expr: inner, data_type, array: false, format: None } => {
+                *expr = cast(kind.clone(), taken(inner), data_type.clone());
+            }
+            Expr::Convert { expr: inner, data_type: Some(data_type), charset: None, .. } => {
+                *expr = cast(CastKind::Cast, taken(inner), data_type.clone());
+            }
+            Expr::TypedString(TypedString { data_type, value, .. }) => {
+                if let DataType::Datetime(digits @ None) | DataType::Timestamp(digits @ None, TimezoneInfo::None) =
+                    data_type
+                {
+                    *digits = value.clone().into_string().map(|text| written_fraction(&text).into());
+                }
+                *expr = cast(CastKind::Cast, Expr::Value(value.clone()), data_type.clone());
+            }
+            // Every text is UTF-8.
+            Expr::Convert { expr: inner, data_type: None, charset: Some(_), .. } => *expr = inner.as_ref().clone(),
+            _ => reshape(expr),
+        }
+        let Expr::Function(function) = expr else { return ControlFlow::Continue(()) };
+        let name = function.name.to_string().to_ascii_lowercase();
+        let mut given = arguments(function).into_iter().flatten().map(|argument| match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
+            _ => None,
+        });
+        match name.as_str() {
+            "count" => {
+                let given: Option<Vec<Expr>> = given.map(|argument| argument.cloned()).collect();
+                let several = given.filter(|given| given.len() > 1).and_then(|given| together(&given));
+                if let (Some(one), Some(arguments)) = (several, arguments(function)) {
+                    *arguments = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(one))];
+                }
+            }
+            // The unit is a word there, and a text here.
+            "timestampdiff" => {
+                if let Some(Some(unit @ Expr::Identifier(_))) = given.next() {
+                    *unit = Expr::Value(Value::SingleQuotedString(unit.to_string()).into());
+                }
+            }
+            _ => {
+                let given: Option<Vec<Expr>> = given.map(|argument| argument.cloned()).collect();
+                if let Some(new) = given.and_then(|given| expand(&name, &given)) {
+                    *expr = new;
+                    return ControlFlow::Continue(());
+                }
+            }
+        }
+        if engine_name(&name) != name {
+            rename(function, engine_name(&name));
+        } else if name == "locate" {
+            // LOCATE(what, text) is strpos(text, what).
+            if let Some(arguments) = arguments(function).filter(|arguments| arguments.len() == 2) {
+                arguments.swap(0, 1);
+                rename(function, "strpos");
+            }
+        } else if name == "isnull"
+            && let Some([FunctionArg::Unnamed(FunctionArgExpr::Expr(inner))]) =
+                arguments(function).map(|list| &list[..])
+        {
+            *expr = Expr::Nested(Box::new(Expr::IsNull(Box::new(inner.clone()))));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// A cast to one of MySQL's types.
+fn cast(kind: CastKind, value: Expr, data_type: DataType) -> Expr {
+    let data_type = match data_type {
+        DataType::Signed | DataType::SignedInteger => DataType::BigInt(None),
+        DataType::Unsigned | DataType::UnsignedInteger => DataType::BigIntUnsigned(None),
+        DataType::Datetime(digits) | DataType::Timestamp(digits @ Some(_), TimezoneInfo::None) => {
+            return datetime(value, digits.unwrap_or(0));
+        }
+        DataType::Timestamp(None, TimezoneInfo::None) => DataType::Timestamp(Some(6), TimezoneInfo::None),
+        DataType::Char(Some(CharacterLength::IntegerLength { length, .. }))
+        | DataType::Varchar(Some(CharacterLength::IntegerLength { length, .. })) => {
+            return call("substr", vec![value, number("1"), number(&length.to_string())]);
+        }
+        DataType::Custom(name, arguments)
+            if arguments.is_empty() && name.to_string().eq_ignore_ascii_case("largeint") =>
+        {
+            DataType::Decimal(ExactNumberInfo::PrecisionAndScale(38, 0))
+        }
+        other => other,
+    };
+    Expr::Cast { kind, expr: Box::new(value), data_type, array: false, format: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use datafusion::sql::sqlparser::ast::VisitMut;
+    use datafusion::sql::sqlparser::dialect::MySqlDialect;
+    use datafusion::sql::sqlparser::parser::Parser;
+
+    #[test]
+    fn functions_get_the_names_of_the_engine() {
+        for (sql, expected) in [
+            ("SELECT UCASE(lcase(a))", "SELECT upper(lower(a))"),
+            ("SELECT locate('x', a)", "SELECT strpos(a, 'x')"),
+            ("SELECT timestampdiff(DAY, a, b), left(a, 2)", "SELECT timestampdiff('DAY', a, b), substr((a), 1, (2))"),
+            ("SELECT ISNULL(a), curdate()", "SELECT (a IS NULL), current_date()"),
+            ("SELECT count(*), isnull()", "SELECT count(*), isnull()"),
+            (
+                "SELECT count(DISTINCT a, b)",
+                "SELECT count(DISTINCT (CASE WHEN (a) IS NOT NULL AND (b) IS NOT NULL THEN struct((a), (b)) END))",
+            ),
+            ("SELECT a->>'$.b'", "SELECT json_unquote(json_extract(a, '$.b'))"),
+            ("SELECT cast(a AS signed), cast(a AS unsigned)", "SELECT CAST(a AS BIGINT), CAST(a AS BIGINT UNSIGNED)"),
+            ("SELECT cast(a AS largeint)", "SELECT CAST(a AS DECIMAL(38,0))"),
+            ("SELECT cast(a AS datetime(3))", "SELECT as_datetime3(a)"),
+            ("SELECT convert(a, unsigned integer)", "SELECT CAST(a AS BIGINT UNSIGNED)"),
+            (
+                "SELECT cast(a AS timestamp), timestamp '9999-12-31'",
+                "SELECT CAST(a AS TIMESTAMP(6)), as_datetime0('9999-12-31')",
+            ),
+            ("SELECT a NOT RLIKE 'b', a REGEXP b", "SELECT (NOT regexp_like(a, 'b')), regexp_like(a, b)"),
+            ("SELECT substr(a, -2), substring(a from 2 for 3)", "SELECT substr(a, -2), substr(a, 2, 3)"),
+            ("SELECT length(a), mod(a + 1, 4)", "SELECT octet_length(a), ((a + 1) % (4))"),
+            ("SELECT date_add(a, interval b day)", "SELECT date_add(a, b, 'DAY')"),
+            (
+                "SELECT date_sub('2024-01-31', interval '1' month)",
+                "SELECT date_add(CAST('2024-01-31' AS DATE), -(1), 'MONTH')",
+            ),
+            ("SELECT a - interval 1 + 1 hour", "SELECT time_add(a, -(1 + 1), 'HOUR')"),
+            (
+                "SELECT adddate(a, 7), now(6), unix_timestamp()",
+                "SELECT date_add(a, 7, 'DAY'), as_datetime6(now6()), unix_now()",
+            ),
+            ("SELECT 1 FROM dual WHERE 1 = 0", "SELECT 1 WHERE 1 = 0"),
+            ("SELECT 1 FROM dual, dual2", "SELECT 1 FROM dual, dual2"),
+        ] {
+            let mut statements = Parser::parse_sql(&MySqlDialect {}, sql).unwrap();
+            let _ = statements[0].visit(&mut Functions);
+            let _ = statements[0].visit(&mut Dual);
+            assert_eq!(statements[0].to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn a_partition_behind_a_table_is_not_overlooked() {
+        for (sql, expected) in [
+            ("SELECT * FROM t PARTITION (p)", Some("SELECT * FROM `t PARTITION (p)` AS t")),
+            ("SELECT t.a FROM d.`t` PARTITION (p) u", Some("SELECT t.a FROM d.`t PARTITION (p)` u")),
+            ("SELECT * FROM t PARTITIONS(p)", None),
+            (
+                "SELECT 1 FROM (SELECT * FROM a, t PARTITION (p, Q)) x",
+                Some("SELECT 1 FROM (SELECT * FROM a, `t PARTITION (p, Q)` AS t) x"),
+            ),
+            ("SELECT * FROM t `partition`", Some("SELECT * FROM t `partition`")),
+            (
+                "SELECT row_number() OVER (PARTITION BY a) FROM t",
+                Some("SELECT row_number() OVER (PARTITION BY a) FROM t"),
+            ),
+        ] {
+            let mut statements = Parser::parse_sql(&MySqlDialect {}, sql).unwrap();
+            let mut found = Partitions::default();
+            let refused = statements[0].visit(&mut found).is_break();
+            assert_eq!((!refused).then(|| statements[0].to_string()).as_deref(), expected, "{sql}");
+            assert_eq!(!found.parts.is_empty(), sql.contains("PARTITION (p") && !refused, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! GROUP BY as MySQL writes it: `WITH ROLLUP`, and columns of the result by their number within ROLLUP, CUBE and GROUPING
+//! SETS, where the engine would take the number for a value, which is part of [`super::dialect`]'s rewriting; and columns
+//! without a group, which sessions may select that leave ONLY_FULL_GROUP_BY out of `sql_mode` ([`Loose`]). Pure.
+
+use super::macros::filled;
+use datafusion::sql::sqlparser::ast::{
+    Expr, GroupByExpr, GroupByWithModifier, Ident, Select, SelectItem, Value, VisitorMut,
+};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+/// Whether a session with these variables selects only what is grouped.
+pub(crate) fn are_full(variables: &BTreeMap<String, String>) -> bool {
+    variables.get("sql_mode").is_none_or(|mode| mode.to_ascii_uppercase().contains("ONLY_FULL_GROUP_BY"))
+}
+
+/// Takes the first value of each group for a column that is selected and not grouped.
+pub(crate) struct Loose;
+
+impl VisitorMut for Loose {
+    type Break = ();
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        let GroupByExpr::Expressions(groups, _) = &select.group_by else { return ControlFlow::Continue(()) };
+        // Groups by number, alias or expression may be any of those columns.
+        let Some(grouped) = groups.iter().map(column).collect::<Option<Vec<&Ident>>>().filter(|all| !all.is_empty())
+        else {
+            return ControlFlow::Continue(());
+        };
+        let grouped: Vec<String> = grouped.iter().map(|name| name.value.to_lowercase()).collect();
+        for item in &mut select.projection {
+            let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = &*item else { continue };
+            let Some(name) = column(expr).filter(|name| !grouped.contains(&name.value.to_lowercase())) else {
+                continue;
+            };
+            let alias = match &*item {
+                SelectItem::ExprWithAlias { alias, .. } if grouped.contains(&alias.value.to_lowercase()) => continue,
+                SelectItem::ExprWithAlias { alias, .. } => alias.clone(),
+                _ => name.clone(),
+            };
+            if let Some(expr) = filled("first_value(_1)", std::slice::from_ref(expr)) {
+                *item = SelectItem::ExprWithAlias { expr, alias };
+            }
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// The name of a column, where an expression is nothing else.
+fn column(expr: &Expr) -> Option<&Ident> {
+    match expr {
+        Expr::Identifier(name) => Some(name),
+        Expr::CompoundIdentifier(parts) => parts.last(),
+        _ => None,
+    }
+}
+
+/// Rewrite the groups of a SELECT.
+pub(crate) fn reshape(select: &mut Select) {
+    let GroupByExpr::Expressions(groups, modifiers) = &mut select.group_by else { return };
+    let each = |groups: &mut Vec<Expr>| groups.drain(..).map(|group| vec![group]).collect();
+    let new = match &modifiers[..] {
+        [GroupByWithModifier::Rollup] => Some(Expr::Rollup(each(groups))),
+        [GroupByWithModifier::Cube] => Some(Expr::Cube(each(groups))),
+        _ => None,
+    };
+    if let Some(new) = new {
+        (*groups, *modifiers) = (vec![new], Vec::new());
+    }
+    for group in groups {
+        if let Expr::Rollup(lists) | Expr::Cube(lists) | Expr::GroupingSets(lists) = group {
+            lists.iter_mut().flatten().for_each(|expr| by_number(expr, &select.projection));
+        }
+    }
+}
+
+fn by_number(group: &mut Expr, selected: &[SelectItem]) {
+    let Expr::Value(value) = &*group else { return };
+    let Value::Number(digits, _) = &value.value else { return };
+    let item = digits.parse::<usize>().ok().and_then(|number| selected.get(number.checked_sub(1)?));
+    if let Some(SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item {
+        *group = expr.clone();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_sql::grammar::Grammar;
+    use datafusion::sql::sqlparser::ast::{SetExpr, Statement, VisitMut};
+    use datafusion::sql::sqlparser::parser::Parser;
+
+    #[test]
+    fn columns_without_a_group_give_their_first_value_where_that_is_allowed() {
+        for (sql, expected) in [
+            (
+                "SELECT a, t.b, count(*) FROM t GROUP BY A",
+                "SELECT a, first_value((t.b)) AS b, count(*) FROM t GROUP BY A",
+            ),
+            ("SELECT b AS x FROM t GROUP BY t.a", "SELECT first_value((b)) AS x FROM t GROUP BY t.a"),
+            ("SELECT b AS x FROM t GROUP BY x", "SELECT b AS x FROM t GROUP BY x"),
+            ("SELECT a FROM t GROUP BY 1", "SELECT a FROM t GROUP BY 1"),
+            ("SELECT a FROM t", "SELECT a FROM t"),
+        ] {
+            let mut statements = Parser::parse_sql(&Grammar, sql).unwrap();
+            let _ = VisitMut::visit(&mut statements, &mut Loose);
+            assert_eq!(statements[0].to_string(), expected);
+        }
+        let mode = |mode: &str| BTreeMap::from([("sql_mode".to_owned(), mode.to_owned())]);
+        assert!(are_full(&BTreeMap::new()) && are_full(&mode("x,only_full_group_by")) && !are_full(&mode("")));
+    }
+
+    #[test]
+    fn groups_are_written_as_the_engine_knows_them() {
+        for (groups, expected) in [
+            ("a", "a"),
+            ("1, a", "1, a"),
+            ("a, year(b) WITH ROLLUP", "ROLLUP (a, year(b))"),
+            ("1, 2 WITH ROLLUP", "ROLLUP (a + 1, b)"),
+            ("CUBE(a, 2)", "CUBE (a, b)"),
+            ("GROUPING SETS ((a, 2), ())", "GROUPING SETS ((a, b), ())"),
+        ] {
+            let sql = format!("SELECT a + 1, b AS x, count(*) FROM t GROUP BY {groups}");
+            let mut statement = Parser::parse_sql(&Grammar, &sql).unwrap().remove(0);
+            let Statement::Query(query) = &mut statement else { panic!("{sql}") };
+            let SetExpr::Select(select) = query.body.as_mut() else { panic!("{sql}") };
+            reshape(select);
+            assert_eq!(select.group_by.to_string(), format!("GROUP BY {expected}"), "{sql}");
+        }
+    }
+}

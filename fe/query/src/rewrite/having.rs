@@ -1,0 +1,164 @@
+//! HAVING without groups: in MySQL a condition on what is selected, which may use its names. The engine knows HAVING of groups
+//! only, so the condition goes to WHERE, with what stands behind the names. Pure.
+
+use super::dialect::engine_name;
+use super::macros::filled;
+use crate::functions::checksum::Checksum;
+use datafusion::functions_aggregate::all_default_aggregate_functions;
+use datafusion::logical_expr::AggregateUDFImpl;
+use datafusion::sql::sqlparser::ast::{
+    Expr, GroupByExpr, Query, Select, SelectItem, Visit, VisitMut, Visitor, VisitorMut,
+};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::LazyLock;
+
+/// Functions that make one row of many.
+static SUMS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    let all = all_default_aggregate_functions();
+    let names = all.iter().flat_map(|sum| std::iter::once(sum.name()).chain(sum.aliases().iter().map(String::as_str)));
+    names.chain(["group_concat", Checksum::new().name()]).map(str::to_owned).collect()
+});
+/// Functions that answer otherwise the second time: what is shown must be what the condition saw.
+const FICKLE: [&str; 3] = ["rand", "random", "uuid"];
+
+/// Text that names of one condition may stand for, all together.
+const MAX_COPIED_BYTES: usize = 1 << 20;
+
+/// Rewrites them.
+pub(crate) struct Having;
+
+impl VisitorMut for Having {
+    type Break = ();
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        let grouped = !matches!(&select.group_by, GroupByExpr::Expressions(groups, _) if groups.is_empty());
+        if grouped || select.having.is_none() || has_sums(&select.projection) || has_sums(&select.having) {
+            return ControlFlow::Continue(());
+        }
+        if let Some(mut condition) = select.having.take() {
+            let _ = VisitMut::visit(
+                &mut condition,
+                &mut Named { selected: &select.projection, depth: 0, room: MAX_COPIED_BYTES },
+            );
+            select.selection = match select.selection.take() {
+                Some(first) => filled("(_1 AND _2)", &[first, condition]),
+                None => Some(condition),
+            };
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Whether one of these functions is called there, subqueries left out.
+fn has_sums(part: &impl Visit) -> bool {
+    part.visit(&mut Sums { depth: 0 }).is_break()
+}
+
+struct Sums {
+    depth: usize,
+}
+
+impl Visitor for Sums {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &Query) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
+        let Expr::Function(call) = expr else { return ControlFlow::Continue(()) };
+        let name = call.name.to_string().to_ascii_lowercase();
+        let sums = call.over.is_none() && SUMS.contains(engine_name(&name));
+        if self.depth == 0 && (sums || FICKLE.contains(&name.as_str())) {
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Puts what is selected where its name stands.
+struct Named<'a> {
+    selected: &'a [SelectItem],
+    depth: usize,
+    /// Bytes of text that may still be put in: a name may be used often, and stand for much.
+    room: usize,
+}
+
+impl VisitorMut for Named<'_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, _: &mut Query) -> ControlFlow<()> {
+        self.depth += 1;
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, _: &mut Query) -> ControlFlow<()> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+
+    // After its children, so that what comes in is not visited.
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        let Expr::Identifier(name) = &*expr else { return ControlFlow::Continue(()) };
+        let meant = self.selected.iter().find_map(|item| match item {
+            SelectItem::ExprWithAlias { expr, alias } if alias.value.eq_ignore_ascii_case(&name.value) => Some(expr),
+            _ => None,
+        });
+        if let Some(meant) = meant.filter(|_| self.depth == 0) {
+            let Some(room) = self.room.checked_sub(meant.to_string().len()) else {
+                // The engine will not know the name, and say so.
+                return ControlFlow::Break(());
+            };
+            self.room = room;
+            *expr = Expr::Nested(Box::new(meant.clone()));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_sql::grammar::Grammar;
+    use datafusion::sql::sqlparser::parser::Parser;
+
+    #[test]
+    fn only_what_has_no_groups_is_changed() {
+        for (sql, expected) in [
+            ("SELECT a, b + 1 AS x FROM t HAVING X > 1", "SELECT a, b + 1 AS x FROM t WHERE (b + 1) > 1"),
+            (
+                "SELECT b AS a FROM t WHERE a = 1 OR b = 2 HAVING a > 1 OR t.a = 3",
+                "SELECT b AS a FROM t WHERE ((a = 1 OR b = 2) AND ((b) > 1 OR t.a = 3))",
+            ),
+            (
+                "SELECT a AS x FROM t HAVING x > (SELECT max(x) FROM u)",
+                "SELECT a AS x FROM t WHERE (a) > (SELECT max(x) FROM u)",
+            ),
+        ] {
+            assert_eq!(rewritten(sql), expected);
+        }
+        for same in [
+            "SELECT a FROM t",
+            "SELECT a AS x FROM t GROUP BY a HAVING x > 1",
+            "SELECT count(*) AS x FROM t HAVING x > 1",
+            "SELECT std(a) AS x FROM t HAVING x > 1",
+            "SELECT 1 AS x FROM t HAVING Sum(a) > 1",
+            "SELECT rand() AS x FROM t HAVING x > 0.5",
+        ] {
+            assert_eq!(rewritten(same), same);
+        }
+    }
+
+    fn rewritten(sql: &str) -> String {
+        let mut statements = Parser::parse_sql(&Grammar, sql).unwrap();
+        let _ = VisitMut::visit(&mut statements, &mut Having);
+        statements[0].to_string()
+    }
+}

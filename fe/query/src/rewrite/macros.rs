@@ -1,0 +1,179 @@
+//! Functions of MySQL that are told in terms of the engine's: a name, how many arguments, and what it stands for. Part of
+//! [`super::dialect`]'s rewriting. Pure.
+
+use super::shapes::{reshape, text_of};
+use coffer_fe_sql::grammar::Grammar;
+use coffer_table::date_format::with_specifiers;
+use datafusion::sql::sqlparser::ast::{Expr, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::parser::Parser;
+use std::ops::ControlFlow;
+
+/// `_1` is the first argument.
+const MACROS: [(&str, usize, &str); 52] = [
+    ("date_diff", 3, "timestampdiff(_1, _3, _2)"),
+    ("dayname", 1, "date_format(_1, '%W')"),
+    ("dayofmonth", 1, "day(_1)"),
+    ("dayofweek", 1, "((datediff(_1, '1970-01-04') % 7 + 7) % 7 + 1)"),
+    ("dayofyear", 1, "(datediff(_1, date_trunc('year', _1)) + 1)"),
+    ("days_add", 2, "date_add(_1, _2, 'DAY')"),
+    ("days_diff", 2, "datediff(_1, _2)"),
+    ("days_sub", 2, "date_add(_1, -(_2), 'DAY')"),
+    ("from_days", 1, "date_add(CAST('0001-01-01' AS DATE), _1 - 366, 'DAY')"),
+    ("get_json_double", 2, "TRY_CAST(json_unquote(json_extract(_1, _2)) AS DOUBLE)"),
+    ("get_json_int", 2, "TRY_CAST(json_unquote(json_extract(_1, _2)) AS BIGINT)"),
+    ("get_json_string", 2, "json_unquote(json_extract(_1, _2))"),
+    ("hours_add", 2, "time_add(_1, _2, 'HOUR')"),
+    ("hours_diff", 2, "timestampdiff('HOUR', _2, _1)"),
+    ("hours_sub", 2, "time_add(_1, -(_2), 'HOUR')"),
+    ("last_day", 1, "date(date_add(date_add(date_trunc('month', _1), 1, 'MONTH'), -1, 'DAY'))"),
+    ("left", 2, "substr(_1, 1, _2)"),
+    ("ln", 1, "(CASE WHEN _1 > 0 THEN ln(_1) END)"),
+    ("locate", 3, "(CASE WHEN strpos(substr(_2, _3), _1) = 0 THEN 0 ELSE strpos(substr(_2, _3), _1) + _3 - 1 END)"),
+    ("log", 1, "(CASE WHEN _1 > 0 THEN ln(_1) END)"),
+    ("log", 2, "(CASE WHEN _1 > 0 AND _1 <> 1 AND _2 > 0 THEN ln(_2) / ln(_1) END)"),
+    ("log10", 1, "(CASE WHEN _1 > 0 THEN log10(_1) END)"),
+    ("log2", 1, "(CASE WHEN _1 > 0 THEN log2(_1) END)"),
+    ("minutes_add", 2, "time_add(_1, _2, 'MINUTE')"),
+    ("minutes_diff", 2, "timestampdiff('MINUTE', _2, _1)"),
+    ("monthname", 1, "date_format(_1, '%M')"),
+    ("months_add", 2, "date_add(_1, _2, 'MONTH')"),
+    ("months_diff", 2, "timestampdiff('MONTH', _2, _1)"),
+    ("months_sub", 2, "date_add(_1, -(_2), 'MONTH')"),
+    (
+        "regexp_extract",
+        3,
+        "(CASE WHEN _1 IS NOT NULL THEN coalesce(array_element(regexp_match(_1, concat('(', _2, ')')), _3 + 1), '') END)",
+    ),
+    ("regexp_replace", 3, "regexp_replace(_1, _2, regexp_replacement(_3), 'g')"),
+    ("right", 2, "(CASE WHEN _2 > 0 THEN right(_1, _2) WHEN _2 <= 0 AND _1 IS NOT NULL THEN '' END)"),
+    ("seconds_add", 2, "time_add(_1, _2, 'SECOND')"),
+    ("seconds_diff", 2, "timestampdiff('SECOND', _2, _1)"),
+    ("space", 1, "repeat(' ', _1)"),
+    ("sqrt", 1, "(CASE WHEN _1 >= 0 THEN sqrt(_1) END)"),
+    (
+        "strcmp",
+        2,
+        "(CASE WHEN concat(_1) = concat(_2) THEN 0 WHEN concat(_1) < concat(_2) THEN -1 WHEN concat(_1) > concat(_2) THEN 1 END)",
+    ),
+    ("strleft", 2, "substr(_1, 1, _2)"),
+    ("strright", 2, "(CASE WHEN _2 > 0 THEN right(_1, _2) WHEN _2 <= 0 AND _1 IS NOT NULL THEN '' END)"),
+    ("timestamp", 1, "CAST(_1 AS TIMESTAMP(6))"),
+    ("to_date", 1, "date(_1)"),
+    ("to_days", 1, "(datediff(_1, '0001-01-01') + 366)"),
+    ("truncate", 2, "trunc(_1, _2)"),
+    ("unix_timestamp", 2, "unix_timestamp(str_to_date(_1, _2))"),
+    ("weekday", 1, "((datediff(_1, '1970-01-05') % 7 + 7) % 7)"),
+    ("weekofyear", 1, "week(_1, 3)"),
+    ("weeks_add", 2, "date_add(_1, _2, 'WEEK')"),
+    ("weeks_diff", 2, "timestampdiff('WEEK', _2, _1)"),
+    ("weeks_sub", 2, "date_add(_1, -(_2), 'WEEK')"),
+    ("years_add", 2, "date_add(_1, _2, 'YEAR')"),
+    ("years_diff", 2, "timestampdiff('YEAR', _2, _1)"),
+    ("years_sub", 2, "date_add(_1, -(_2), 'YEAR')"),
+];
+
+/// What a call stands for.
+pub(crate) fn expand(name: &str, arguments: &[Expr]) -> Option<Expr> {
+    if matches!(name, "greatest" | "least") && !arguments.is_empty() {
+        // NULL when one of them is.
+        let each = |text: fn(usize) -> String| (1..=arguments.len()).map(text).collect::<Vec<String>>();
+        let (nulls, all) = (each(|n| format!("_{n} IS NULL")), each(|n| format!("_{n}")));
+        return filled(
+            &format!("(CASE WHEN {} THEN NULL ELSE {name}({}) END)", nulls.join(" OR "), all.join(", ")),
+            arguments,
+        );
+    }
+    match (name, arguments) {
+        // A form without a time gives a date.
+        ("str_to_date", [_, form]) if !has_time(form) => return filled("date(str_to_date(_1, _2))", arguments),
+        ("str_to_date", [_, form]) if text_of(form).is_some_and(|form| form.contains("%f")) => {
+            return filled("as_datetime6(str_to_date(_1, _2))", arguments);
+        }
+        ("field" | "elt", [_, rest @ ..]) if !rest.is_empty() => {
+            let case = |at: usize| match name {
+                "field" => format!("WHEN _1 = _{} THEN {}", at + 2, at + 1),
+                _ => format!("WHEN _1 = {} THEN concat(_{})", at + 1, at + 2),
+            };
+            let cases: Vec<String> = (0..rest.len()).map(case).collect();
+            let other = if name == "field" { "ELSE 0 " } else { "" };
+            return filled(&format!("(CASE {} {other}END)", cases.join(" ")), arguments);
+        }
+        _ => {}
+    }
+    let (_, _, text) = MACROS.iter().find(|(known, count, _)| *known == name && *count == arguments.len())?;
+    filled(text, arguments)
+}
+
+/// Whether a form of `str_to_date` may have letters of a time.
+fn has_time(form: &Expr) -> bool {
+    text_of(form)
+        .map(with_specifiers)
+        .is_none_or(|form| "HkhIlisSfprT".chars().any(|letter| form.contains(&format!("%{letter}"))))
+}
+
+/// An expression from its text, with these for `_1` and so on. They never become text themselves: what is written in a
+/// literal would be read otherwise the second time.
+pub fn filled(text: &str, arguments: &[Expr]) -> Option<Expr> {
+    let mut expr = parsed(text)?;
+    let _ = expr.visit(&mut Arguments(arguments));
+    Some(expr)
+}
+
+fn parsed(text: &str) -> Option<Expr> {
+    let mut expr = Parser::new(&Grammar).try_with_sql(text).ok()?.parse_expr().ok()?;
+    let _ = expr.visit(&mut Shapes);
+    Some(expr)
+}
+
+/// The parser knows some functions as forms of their own.
+struct Shapes;
+
+impl VisitorMut for Shapes {
+    type Break = ();
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        reshape(expr);
+        ControlFlow::Continue(())
+    }
+}
+
+struct Arguments<'a>(&'a [Expr]);
+
+impl VisitorMut for Arguments<'_> {
+    type Break = ();
+
+    // After its children, so that arguments are not visited.
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        let number = match expr {
+            Expr::Identifier(name) => name.value.strip_prefix('_').and_then(|number| number.parse::<usize>().ok()),
+            _ => None,
+        };
+        if let Some(argument) = number.and_then(|number| self.0.get(number.checked_sub(1)?)) {
+            *expr = Expr::Nested(Box::new(argument.clone()));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// What `count(DISTINCT a, b)` counts: the values together, where none is NULL.
+pub(crate) fn together(exprs: &[Expr]) -> Option<Expr> {
+    let each = |text: fn(usize) -> String| (1..=exprs.len()).map(text).collect::<Vec<String>>();
+    let (there, all) = (each(|n| format!("_{n} IS NOT NULL")), each(|n| format!("_{n}")));
+    filled(&format!("(CASE WHEN {} THEN struct({}) END)", there.join(" AND "), all.join(", ")), exprs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_macro_is_an_expression_and_stands_in_order() {
+        assert!(MACROS.is_sorted_by_key(|(name, count, _)| (*name, *count)));
+        for (name, count, text) in MACROS {
+            let arguments: Vec<Expr> = (1..=count).map(|n| parsed(&format!("a{n}")).unwrap()).collect();
+            let shown = expand(name, &arguments).unwrap_or_else(|| panic!("{text}")).to_string();
+            assert!((1..=count).all(|n| shown.contains(&format!("(a{n})"))) && !shown.contains("_1"), "{shown}");
+        }
+        assert!(expand("weekday", &[]).is_none() && expand("nope", &[]).is_none());
+    }
+}

@@ -1,0 +1,171 @@
+//! Marks each operand with what it is used as: a number, a text or a condition. The mark is a call of a
+//! [`crate::functions::casts::Conversion`], which [`super::typing`] resolves once the type is known. Runs after [`super::dialect`], so
+//! functions have DataFusion's names. Pure.
+
+use super::shapes::{arguments, call, number, taken};
+use crate::functions::casts::Target;
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, Query, Select, SetExpr, UnaryOperator, Value,
+    VisitorMut,
+};
+use std::ops::ControlFlow;
+
+const TEXT: Target = Target::Text(None);
+const NUMBER: Target = Target::Number(0);
+
+/// Adds the marks.
+pub(crate) struct Operands;
+
+impl VisitorMut for Operands {
+    type Break = ();
+
+    fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
+        select.selection.iter_mut().chain(&mut select.having).for_each(|expr| mark(expr, Target::Condition));
+        ControlFlow::Continue(())
+    }
+
+    // DataFusion refuses VALUES whose rows declare different fractional digits. `coalesce` declares none.
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        if let SetExpr::Values(values) = query.body.as_mut() {
+            for cell in values.rows.iter_mut().flat_map(|row| &mut row.content).filter(|cell| declares_fraction(cell)) {
+                *cell = call("coalesce", vec![taken(cell)]);
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        match expr {
+            Expr::BinaryOp { left, op, right } => {
+                if let Some(target) = operand_of(op).filter(|_| !is_interval(left) && !is_interval(right)) {
+                    mark(left, target);
+                    mark(right, target);
+                }
+                if *op == BinaryOperator::Xor {
+                    *op = BinaryOperator::NotEq;
+                }
+            }
+            Expr::UnaryOp { op: UnaryOperator::BitwiseNot, expr: value } => {
+                mark(value, Target::Bits);
+                let (left, right) = (Box::new(taken(value)), Box::new(number("-1")));
+                *expr = Expr::BinaryOp { left, op: BinaryOperator::BitwiseXor, right };
+            }
+            Expr::UnaryOp { op: op @ (UnaryOperator::Not | UnaryOperator::BangNot), expr } => {
+                *op = UnaryOperator::Not;
+                mark(expr, Target::Condition);
+            }
+            // A negative literal stays one.
+            Expr::UnaryOp { op: UnaryOperator::Minus, expr } if digits(expr).is_some() || is_interval(expr) => {}
+            Expr::UnaryOp { op: UnaryOperator::Minus, expr } | Expr::Ceil { expr, .. } | Expr::Floor { expr, .. } => {
+                mark(expr, NUMBER);
+            }
+            Expr::IsTrue(expr) | Expr::IsNotTrue(expr) | Expr::IsFalse(expr) | Expr::IsNotFalse(expr) => {
+                mark(expr, Target::Condition);
+            }
+            Expr::Case { operand: None, conditions, .. } => {
+                conditions.iter_mut().for_each(|when| mark(&mut when.condition, Target::Condition));
+            }
+            Expr::Like { expr, pattern, .. }
+            | Expr::ILike { expr, pattern, .. }
+            | Expr::Position { expr, r#in: pattern } => {
+                mark(expr, TEXT);
+                mark(pattern, TEXT);
+            }
+            Expr::Trim { expr, trim_what, .. } => trim_what.iter_mut().chain([expr]).for_each(|expr| mark(expr, TEXT)),
+            Expr::Function(function) => mark_arguments(function),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// What an operator takes, which is also what it returns.
+fn operand_of(op: &BinaryOperator) -> Option<Target> {
+    use BinaryOperator as Op;
+    match op {
+        Op::Plus | Op::Minus | Op::Multiply | Op::Divide | Op::Modulo | Op::MyIntegerDivide => Some(NUMBER),
+        Op::BitwiseAnd | Op::BitwiseOr | Op::BitwiseXor | Op::PGBitwiseShiftLeft | Op::PGBitwiseShiftRight => {
+            Some(Target::Bits)
+        }
+        Op::And | Op::Or | Op::Xor => Some(Target::Condition),
+        _ => None,
+    }
+}
+
+/// What a function takes at a position.
+fn argument_of(function: &str, position: usize) -> Option<Target> {
+    match (function, position) {
+        ("ascii" | "bit_length" | "char_length" | "character_length" | "octet_length", _)
+        | ("btrim" | "ltrim" | "rtrim" | "initcap" | "lower" | "upper" | "reverse", _)
+        | ("concat" | "concat_ws" | "replace" | "translate", _)
+        | ("contains" | "ends_with" | "find_in_set" | "instr" | "starts_with" | "strpos", _)
+        | ("md5" | "sha224" | "sha256" | "sha384" | "sha512", _)
+        | ("regexp_like" | "regexp_match" | "regexp_replace", 0..=2)
+        | ("split_part" | "substring_index", 0 | 1)
+        | ("lpad" | "rpad", 0 | 2)
+        | ("repeat" | "right" | "string_agg" | "substr", 0) => Some(TEXT),
+        ("abs" | "ceil" | "format" | "round" | "signum" | "sqrt" | "trunc" | "avg" | "sum", 0)
+        | ("stddev_pop" | "stddev_samp" | "var_pop" | "var_samp", 0) => Some(NUMBER),
+        ("if", 0) => Some(Target::Condition),
+        _ => None,
+    }
+}
+
+fn mark_arguments(function: &mut Function) {
+    let name = function.name.to_string().to_ascii_lowercase();
+    for (position, argument) in arguments(function).into_iter().flatten().enumerate() {
+        if let (FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)), Some(target)) =
+            (argument, argument_of(&name, position))
+        {
+            mark(expr, target);
+        }
+    }
+}
+
+fn mark(expr: &mut Expr, target: Target) {
+    if !is_already(expr, target) {
+        *expr = call(&target.name(), vec![taken(expr)]);
+    }
+}
+
+/// Whether the syntax alone shows that no conversion is needed. This keeps chains of operators as shallow as they are.
+fn is_already(expr: &Expr, target: Target) -> bool {
+    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq, Spaceship};
+    match expr {
+        Expr::Nested(inner) => is_already(inner, target),
+        Expr::BinaryOp { op: Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship, .. }
+        | Expr::UnaryOp { op: UnaryOperator::Not, .. }
+        | Expr::Between { .. }
+        | Expr::Exists { .. }
+        | Expr::InList { .. }
+        | Expr::InSubquery { .. }
+        | Expr::IsNull(_)
+        | Expr::IsNotNull(_)
+        | Expr::Like { .. } => target == Target::Condition,
+        Expr::BinaryOp { op, .. } => operand_of(op) == Some(target),
+        Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)) => target == TEXT,
+        _ => {
+            matches!(target, NUMBER | Target::Bits) && digits(expr).is_some_and(|digits| digits.parse::<i64>().is_ok())
+        }
+    }
+}
+
+fn digits(expr: &Expr) -> Option<&str> {
+    let Expr::Value(value) = expr else { return None };
+    if let Value::Number(digits, _) = &value.value { Some(digits) } else { None }
+}
+
+fn declares_fraction(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(inner) | Expr::Cast { expr: inner, .. } => declares_fraction(inner),
+        Expr::Function(function) => function.name.to_string().starts_with(&Target::DateTime(None).name()),
+        _ => false,
+    }
+}
+
+fn is_interval(expr: &Expr) -> bool {
+    match expr {
+        Expr::Nested(inner) | Expr::UnaryOp { expr: inner, .. } => is_interval(inner),
+        _ => matches!(expr, Expr::Interval(_)),
+    }
+}

@@ -1,0 +1,219 @@
+//! Expressions that MySQL writes in another shape than the engine: `REGEXP`, `SUBSTRING`, times plus intervals, `->`, `MOD()`,
+//! `GROUP_CONCAT`. Part of [`super::dialect`]'s rewriting; what is not understood is left as it is. Pure.
+
+use crate::convert::MAX_FRACTION;
+use crate::functions::casts::Target;
+use crate::functions::date_parts::is_unit;
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause,
+    FunctionArgumentList, FunctionArguments, Ident, Interval, ObjectName, ObjectNamePart, UnaryOperator, Value,
+};
+
+/// Units of at least a day: added to a date they give a date.
+const DAYS: [&str; 5] = ["YEAR", "QUARTER", "MONTH", "WEEK", "DAY"];
+/// Shorter ones.
+const TIMES: [&str; 4] = ["HOUR", "MINUTE", "SECOND", "MICROSECOND"];
+/// Letters of a date without a time.
+const DATE_LETTERS: usize = 10;
+
+/// Rewrite one expression; those within it are done.
+pub(crate) fn reshape(expr: &mut Expr) {
+    let new = match expr {
+        Expr::RLike { negated, expr: text, pattern, .. } => {
+            let found = call("regexp_like", vec![text.as_ref().clone(), pattern.as_ref().clone()]);
+            let not = |found| Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(found) };
+            Some(if *negated { nested(not(found)) } else { found })
+        }
+        Expr::Substring { expr: text, substring_from, substring_for, .. } => {
+            let start = substring_from.as_deref().cloned().unwrap_or_else(|| number("1"));
+            let mut all = vec![text.as_ref().clone(), start];
+            all.extend(substring_for.as_deref().cloned());
+            Some(call("substr", all))
+        }
+        Expr::BinaryOp { left, op, right } => match (left.as_ref(), op, right.as_ref()) {
+            (time, BinaryOperator::Plus, Expr::Interval(interval))
+            | (Expr::Interval(interval), BinaryOperator::Plus, time) => add(time, interval, false),
+            (time, BinaryOperator::Minus, Expr::Interval(interval)) => add(time, interval, true),
+            (text, BinaryOperator::Arrow, path) => Some(call("json_extract", vec![text.clone(), path.clone()])),
+            (text, BinaryOperator::LongArrow, path) => {
+                Some(call("json_unquote", vec![call("json_extract", vec![text.clone(), path.clone()])]))
+            }
+            _ => None,
+        },
+        Expr::Extract { field, expr: time, .. } => {
+            let unit = field.to_string().to_ascii_lowercase();
+            let unit = unit.strip_suffix('s').unwrap_or(&unit);
+            is_unit(unit).then(|| call(unit, vec![taken(time)]))
+        }
+        Expr::Function(function) => of_function(function),
+        _ => None,
+    };
+    if let Some(new) = new {
+        *expr = new;
+    }
+}
+
+fn of_function(function: &mut Function) -> Option<Expr> {
+    let name = function.name.to_string().to_ascii_lowercase();
+    if name == "group_concat" {
+        group_concat(function);
+        return None;
+    }
+    let given: Vec<Expr> = arguments(function)?
+        .iter()
+        .map(|argument| match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
+            _ => None,
+        })
+        .collect::<Option<_>>()?;
+    match (name.as_str(), &given[..]) {
+        ("mod", [left, right]) => {
+            let (left, right) = (Box::new(nested(left.clone())), Box::new(nested(right.clone())));
+            Some(nested(Expr::BinaryOp { left, op: BinaryOperator::Modulo, right }))
+        }
+        ("date_add" | "adddate", [time, Expr::Interval(interval)]) => add(time, interval, false),
+        ("date_sub" | "subdate", [time, Expr::Interval(interval)]) => add(time, interval, true),
+        ("timestampadd", [unit @ Expr::Identifier(_), count, time]) => {
+            let unit = unit.to_string().to_ascii_uppercase();
+            let unit = *DAYS.iter().chain(&TIMES).find(|known| **known == unit)?;
+            Some(added(time, count.clone(), unit))
+        }
+        ("date_add" | "adddate", [time, days]) => Some(added(time, days.clone(), "DAY")),
+        ("date_sub" | "subdate", [time, days]) => Some(added(time, minus(days.clone()), "DAY")),
+        ("now" | "current_timestamp" | "localtime" | "localtimestamp" | "sysdate", [Expr::Value(digits)]) => {
+            let digits = digits.to_string().parse::<u8>().ok()?.min(MAX_FRACTION);
+            Some(datetime(call(&format!("now{digits}"), Vec::new()), digits.into()))
+        }
+        ("unix_timestamp", []) => Some(call("unix_now", Vec::new())),
+        ("from_unixtime", [seconds, format]) => {
+            Some(call("date_format", vec![call("from_unixtime", vec![seconds.clone()]), format.clone()]))
+        }
+        _ => None,
+    }
+}
+
+/// A time and an interval of one unit.
+fn add(time: &Expr, interval: &Interval, negative: bool) -> Option<Expr> {
+    if interval.last_field.is_some() || matches!(time, Expr::Interval(_)) {
+        return None;
+    }
+    let unit = interval.leading_field.as_ref()?.to_string().to_ascii_uppercase();
+    let unit = unit.strip_suffix('S').unwrap_or(&unit);
+    let unit = *DAYS.iter().chain(&TIMES).find(|known| **known == unit)?;
+    let mut count = interval.value.as_ref().clone();
+    if let Some(text) = text_of(&count) {
+        text.trim().parse::<f64>().ok()?;
+        count = number(text.trim());
+    }
+    Some(added(time, if negative { minus(count) } else { count }, unit))
+}
+
+fn added(time: &Expr, count: Expr, unit: &str) -> Expr {
+    let days = DAYS.contains(&unit);
+    let dated = text_of(time).is_some_and(|text| text.len() <= DATE_LETTERS && !text.contains(':'));
+    let numbered = matches!(time, Expr::Value(value) if matches!(&value.value, Value::Number(digits, _) if digits.len() <= "YYYYMMDD".len()));
+    let time = if days && (dated || numbered) { cast(time.clone(), DataType::Date) } else { time.clone() };
+    let unit = Expr::Value(Value::SingleQuotedString(unit.to_owned()).into());
+    call(if days { "date_add" } else { "time_add" }, vec![time, count, unit])
+}
+
+/// The value of a string literal.
+pub(crate) fn text_of(expr: &Expr) -> Option<&str> {
+    let Expr::Value(value) = expr else { return None };
+    match &value.value {
+        Value::SingleQuotedString(text) | Value::DoubleQuotedString(text) => Some(text),
+        _ => None,
+    }
+}
+
+/// Becomes `string_agg`, with the separator as an argument: a literal behind one expression is one too, as in the classic
+/// system.
+fn group_concat(function: &mut Function) {
+    let FunctionArguments::List(list) = &mut function.args else { return };
+    let mut given = Vec::with_capacity(list.args.len());
+    for argument in &list.args {
+        let FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) = argument else { return };
+        given.push(expr.clone());
+    }
+    let mut separator = Value::SingleQuotedString(",".to_owned());
+    let said = list.clauses.iter().any(|clause| matches!(clause, FunctionArgumentClause::Separator(_)));
+    if let ([_, second], false) = (&given[..], said)
+        && let Some(text) = text_of(second)
+    {
+        separator = Value::SingleQuotedString(text.to_owned());
+        given.truncate(1);
+    }
+    let text = match given.len() {
+        0 => return,
+        1 => given.remove(0),
+        _ => call("concat", given),
+    };
+    list.clauses.retain_mut(|clause| match clause {
+        FunctionArgumentClause::Separator(with) => {
+            separator = with.value.clone();
+            false
+        }
+        _ => true,
+    });
+    list.args = vec![unnamed(text), unnamed(Expr::Value(separator.into()))];
+    rename(function, "string_agg");
+}
+
+fn unnamed(expr: Expr) -> FunctionArg {
+    FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))
+}
+
+fn nested(expr: Expr) -> Expr {
+    Expr::Nested(Box::new(expr))
+}
+
+fn minus(expr: Expr) -> Expr {
+    Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(nested(expr)) }
+}
+
+/// A numeric literal.
+pub(crate) fn number(digits: &str) -> Expr {
+    Expr::Value(Value::Number(digits.to_owned(), false).into())
+}
+
+fn cast(expr: Expr, data_type: DataType) -> Expr {
+    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
+}
+
+/// Move an expression out of its place.
+pub(crate) fn taken(expr: &mut Expr) -> Expr {
+    std::mem::replace(expr, Expr::Value(Value::Null.into()))
+}
+
+/// A value as DATETIME(`digits`).
+pub(crate) fn datetime(expr: Expr, digits: u64) -> Expr {
+    call(&Target::DateTime(Some(digits.min(MAX_FRACTION.into()) as u8)).name(), vec![expr])
+}
+
+/// A function call.
+pub(crate) fn call(name: &str, args: Vec<Expr>) -> Expr {
+    let args = args.into_iter().map(unnamed).collect();
+    Expr::Function(Function {
+        name: ObjectName(vec![ObjectNamePart::Identifier(Ident::new(name))]),
+        uses_odbc_syntax: false,
+        parameters: FunctionArguments::None,
+        args: FunctionArguments::List(FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() }),
+        filter: None,
+        null_treatment: None,
+        over: None,
+        within_group: Vec::new(),
+    })
+}
+
+/// Call another function with the same arguments.
+pub(crate) fn rename(function: &mut Function, name: &str) {
+    function.name = ObjectName(vec![ObjectNamePart::Identifier(Ident::new(name))]);
+}
+
+/// Its arguments, where it has a list.
+pub(crate) fn arguments(function: &mut Function) -> Option<&mut Vec<FunctionArg>> {
+    match &mut function.args {
+        FunctionArguments::List(list) => Some(&mut list.args),
+        FunctionArguments::None | FunctionArguments::Subquery(_) => None,
+    }
+}

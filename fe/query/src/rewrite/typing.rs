@@ -1,0 +1,228 @@
+//! MySQL's type rules, applied to a logical plan from the bottom up.
+//!
+//! Types are not final while DataFusion builds the plan: a UNION or CASE has the type of its first branch, and an alias can
+//! hide a column. So [`super::operands`] only marks what each operand is used as, and the decisions are made here. Pure.
+
+use crate::convert::{DATETIME, MAX_FRACTION};
+use crate::functions::branches::{self, Choice, with_fraction};
+use crate::functions::casts::{self, Conversion, cast_to, fraction, kind};
+use crate::functions::compare::align;
+use crate::functions::{date_parts, integers};
+use datafusion::arrow::datatypes::DataType;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::{DFSchema, Result, ScalarValue};
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::expr_rewriter::NamePreserver;
+use datafusion::logical_expr::utils::merge_schema;
+use datafusion::logical_expr::{BinaryExpr, Expr, Filter, LogicalPlan, Operator, Projection, binary_expr, cast, lit};
+use datafusion::optimizer::AnalyzerRule;
+use datafusion::optimizer::analyzer::resolve_grouping_function::ResolveGroupingFunction;
+use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
+use std::mem::take;
+use std::sync::Arc;
+
+/// DataFusion's analyzer rules, with ours around its type coercion.
+pub(crate) fn rules() -> Vec<Arc<dyn AnalyzerRule + Send + Sync>> {
+    vec![
+        Arc::new(ResolveGroupingFunction::new()),
+        Arc::new(Types),
+        Arc::new(TypeCoercion::new()),
+        Arc::new(ImplicitCasts),
+    ]
+}
+
+#[derive(Debug)]
+struct Types;
+
+impl AnalyzerRule for Types {
+    fn name(&self) -> &'static str {
+        "mysql_types"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        Ok(plan.transform_up_with_subqueries(|node| aggregates(rewrite(node, typed)?).map(Transformed::yes))?.data)
+    }
+}
+
+/// Gives MySQL's meaning to the casts that type coercion added.
+#[derive(Debug)]
+struct ImplicitCasts;
+
+impl AnalyzerRule for ImplicitCasts {
+    fn name(&self) -> &'static str {
+        "mysql_implicit_casts"
+    }
+
+    fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
+        let casts = |node| rewrite(node, |expr, schema| Ok(casts::rewrite(expr, schema))).map(Transformed::yes);
+        Ok(plan.transform_up_with_subqueries(casts)?.data)
+    }
+}
+
+/// Apply a rule to each expression of one plan node. Its columns keep their names.
+fn rewrite(node: LogicalPlan, rule: fn(Expr, &DFSchema) -> Result<Expr>) -> Result<LogicalPlan> {
+    let node = match node {
+        LogicalPlan::Union(union) => return branches::union(union),
+        LogicalPlan::RecursiveQuery(query) => return branches::recursion(query),
+        other => other,
+    };
+    let (schema, names) = (merge_schema(&node.inputs()), NamePreserver::new(&node));
+    let column = |expr: Expr| {
+        let name = names.save(&expr);
+        let rewritten = expr.transform_up(|expr| rule(expr, &schema).map(Transformed::yes))?;
+        Ok(rewritten.update_data(|expr| name.restore(expr)))
+    };
+    let node = node.map_expressions(|expr| match expr {
+        Expr::GroupingSet(_) => expr.map_children(column),
+        _ => column(expr),
+    });
+    node?.data.recompute_schema()
+}
+
+fn typed(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    Ok(match expr {
+        Expr::BinaryExpr(BinaryExpr { left, op, right }) => binary(*left, op, *right, schema)?,
+        Expr::Negative(value) if kind(&value, schema) == DataType::Int64 => {
+            integers::checked(lit(0_i64), Operator::Minus, *value)
+        }
+        Expr::Between(mut between) => {
+            align([&mut *between.expr, &mut *between.low, &mut *between.high], schema)?;
+            Expr::Between(between)
+        }
+        Expr::InList(mut list) => {
+            align([&mut *list.expr].into_iter().chain(&mut list.list), schema)?;
+            Expr::InList(list)
+        }
+        Expr::Case(case) => branches::case(case, schema)?,
+        Expr::ScalarFunction(call) => function(call, schema)?,
+        other => casts::rewrite(other, schema),
+    })
+}
+
+fn binary(mut left: Expr, op: Operator, mut right: Expr, schema: &DFSchema) -> Result<Expr> {
+    use Operator::{Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, NotEq};
+    if matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom) {
+        align([&mut left, &mut right], schema)?;
+    } else if op.is_numerical_operators() || integers::replaces(op) {
+        let kinds = [kind(&left, schema), kind(&right, schema)];
+        if integers::replaces(op) && kinds.iter().all(DataType::is_signed_integer) {
+            return Ok(integers::checked(left, op, right));
+        }
+        if kinds.iter().all(DataType::is_numeric) && kinds.iter().any(DataType::is_floating) {
+            for (side, _) in
+                [&mut left, &mut right].into_iter().zip(kinds).filter(|(_, kind)| *kind != DataType::Float64)
+            {
+                *side = cast_to(take(side), &DataType::Float64, schema);
+            }
+        }
+    }
+    Ok(binary_expr(left, op, right))
+}
+
+fn function(mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
+    if let Some(choice) = call.func.inner().downcast_ref::<Choice>() {
+        return choice.resolve(call.args, schema);
+    }
+    if let (Some(conversion), [value]) = (call.func.inner().downcast_ref::<Conversion>(), &mut call.args[..]) {
+        return Ok(casts::resolve(take(value), conversion.target, schema));
+    }
+    let digits = match (call.func.name(), &mut call.args[..]) {
+        // DataFusion would go through DOUBLE, which has 53 bits.
+        ("ceil" | "floor" | "round", [value]) if kind(value, schema).is_integer() => return Ok(take(value)),
+        ("trunc", [value, ..]) if kind(value, schema) == DataType::Int64 => {
+            *value = cast(take(value), DataType::Decimal128(38, 0));
+            return Ok(cast(Expr::ScalarFunction(call), DataType::Int64));
+        }
+        ("unix_timestamp", [time]) => {
+            let Some(digits @ 1..) = fraction(time, schema) else { return Ok(Expr::ScalarFunction(call)) };
+            let rest = date_parts::microsecond(time.clone()) * lit(ScalarValue::Decimal128(Some(1), 6, 6));
+            return Ok(cast(Expr::ScalarFunction(call) + rest, DataType::Decimal128(18, digits.cast_signed())));
+        }
+        ("time_add", [_, _, unit]) if *unit == lit("MICROSECOND") => Some(MAX_FRACTION),
+        ("time_add", [time, count, unit]) if *unit == lit("SECOND") => {
+            fraction(time, schema).zip(fraction(count, schema)).map(|(time, count)| time.max(count))
+        }
+        ("convert_tz" | "date_add" | "from_unixtime" | "time_add", [time, ..]) => fraction(time, schema),
+        ("now" | "utc_timestamp", []) => Some(0),
+        _ => None,
+    };
+    Ok(with_fraction(Expr::ScalarFunction(call), digits, schema))
+}
+
+/// What remains to be done with the result of an aggregate or window function.
+enum Finish {
+    Nothing,
+    /// It was computed in a wider type.
+    Narrow,
+    /// It is a DATETIME with these fractional digits.
+    Fraction(u8),
+}
+
+/// Make sums accumulate in a type that cannot overflow, and `max` and the like keep the digits of a DATETIME(n).
+fn aggregates(mut node: LogicalPlan) -> Result<LogicalPlan> {
+    let declared = Arc::clone(node.schema());
+    let (calls, input) = match &mut node {
+        LogicalPlan::Aggregate(aggregate) => (&mut aggregate.aggr_expr, aggregate.input.schema()),
+        LogicalPlan::Window(window) => (&mut window.window_expr, window.input.schema()),
+        LogicalPlan::Filter(filter) => return Ok(having(filter)?.unwrap_or(node)),
+        _ => return Ok(node),
+    };
+    let finishes: Vec<Finish> = calls.iter_mut().map(|call| prepare(call, input)).collect();
+    let first = declared.fields().len() - finishes.len();
+    branches::project(node.recompute_schema()?, |at, column| match at.checked_sub(first).map(|call| &finishes[call]) {
+        Some(Finish::Narrow) => {
+            integers::resized(column, declared.field(at).data_type().clone(), declared.field(at).name())
+        }
+        Some(Finish::Fraction(digits)) => with_fraction(column, Some(*digits), &declared),
+        Some(Finish::Nothing) | None => column,
+    })
+}
+
+/// Move HAVING below the projection that [`aggregates`] added: a correlated subquery must have it right above its aggregate.
+fn having(filter: &Filter) -> Result<Option<LogicalPlan>> {
+    let LogicalPlan::Projection(Projection { expr, input, schema, .. }) = filter.input.as_ref() else {
+        return Ok(None);
+    };
+    if !matches!(**input, LogicalPlan::Aggregate(_)) || schema.columns() != input.schema().columns() {
+        return Ok(None);
+    }
+    let predicate = filter.predicate.clone().transform_up(|part| match &part {
+        Expr::Column(column) => Ok(Transformed::yes(expr[schema.index_of_column(column)?].clone().unalias())),
+        _ => Ok(Transformed::no(part)),
+    });
+    let filtered = LogicalPlan::Filter(Filter::try_new(predicate?.data, Arc::clone(input))?);
+    Ok(Some(LogicalPlan::Projection(Projection::try_new(expr.clone(), Arc::new(filtered))?)))
+}
+
+/// Whether an argument is an INT or smaller, converted to BIGINT.
+fn is_small(value: &Expr, schema: &DFSchema) -> bool {
+    let Expr::ScalarFunction(call) = value else { return false };
+    call.func.inner().downcast_ref::<Conversion>().is_some() && kind(&call.args[0], schema).is_signed_integer()
+}
+
+fn prepare(call: &mut Expr, schema: &DFSchema) -> Finish {
+    let (name, args) = match call {
+        Expr::Alias(alias) => return prepare(&mut alias.expr, schema),
+        Expr::AggregateFunction(call) => (call.func.name(), &mut call.params.args),
+        // Distinct INT values cannot overflow BIGINT, the only type for which DataFusion slides a distinct sum.
+        Expr::WindowFunction(call)
+            if call.params.distinct && call.params.args.iter().all(|arg| is_small(arg, schema)) =>
+        {
+            return Finish::Nothing;
+        }
+        Expr::WindowFunction(call) => (call.fun.name(), &mut call.params.args),
+        _ => return Finish::Nothing,
+    };
+    let ([value] | [value, _]) = &mut args[..] else { return Finish::Nothing };
+    let kind = kind(value, schema);
+    let adds = name == "sum" || (name == "avg" && kind.is_decimal());
+    if let Some(wide) = integers::accumulator_type(&kind).filter(|_| adds) {
+        *value = integers::resized(take(value), wide, name);
+        return Finish::Narrow;
+    }
+    match fraction(value, schema) {
+        Some(digits @ 1..) if kind == DATETIME => Finish::Fraction(digits),
+        _ => Finish::Nothing,
+    }
+}

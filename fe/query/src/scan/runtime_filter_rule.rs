@@ -1,0 +1,49 @@
+//! The last rule of a plan: a hash join whose second side is scanned here sends its keys ahead (see [`super::runtime_filter`]).
+
+use super::exec::ScanExec;
+use super::runtime_filter::{Keys, KeysExec};
+use datafusion::common::Result;
+use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::execution_plan::{ChildrenPropertiesMode, ReplaceChildrenOptions};
+use datafusion::physical_plan::joins::HashJoinExec;
+use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
+use std::sync::Arc;
+
+/// Runs after the engine's own rules, which connect joins and scans.
+#[derive(Debug)]
+pub(crate) struct SendKeys;
+
+impl PhysicalOptimizerRule for SendKeys {
+    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+        plan.transform_up(connect).data()
+    }
+
+    fn name(&self) -> &'static str {
+        "SendKeys"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}
+
+fn connect(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionPlan>>> {
+    let Some(join) = plan.downcast_ref::<HashJoinExec>() else { return Ok(Transformed::no(plan)) };
+    let filter = join.dynamic_expressions_produced().into_iter().next();
+    let Some(id) = filter.and_then(|filter| filter.expression_id()) else { return Ok(Transformed::no(plan)) };
+    let keys = Keys::new(join.left().output_partitioning().partition_count(), join.on().len());
+    let tell = |node: Arc<dyn ExecutionPlan>| {
+        let told = node.downcast_ref::<ScanExec>().and_then(|scan| scan.with_keys(id, &keys));
+        Ok(told.map_or_else(|| Transformed::no(node), |scan| Transformed::yes(Arc::new(scan) as _)))
+    };
+    let right = Arc::clone(join.right()).transform_up(tell)?;
+    if !right.transformed {
+        return Ok(Transformed::no(plan));
+    }
+    let columns = join.on().iter().map(|(left, _)| Arc::clone(left)).collect();
+    let left = Arc::new(KeysExec::new(Arc::clone(join.left()), columns, keys));
+    let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
+    Arc::clone(&plan).replace_children(vec![left, right.data], options).map(Transformed::yes)
+}

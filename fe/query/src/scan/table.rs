@@ -1,0 +1,225 @@
+//! A pinned table as the engine sees it: which conditions and columns a scan takes over, and which tablets it reads.
+
+use super::assign::{Standing, assign};
+use super::buckets::Buckets;
+use super::conditions::{all, exact, physical};
+use super::exec::{Facts, ScanExec};
+use super::fetch::{Away, ScanSpec};
+use super::key_columns::KeyColumn;
+use super::pin::{PinnedTable, TabletRead};
+use super::prune::{Allowed, is_useful};
+use super::source::Source;
+use super::statistics::{Known, statistics};
+use crate::encode::FRACTION;
+use async_trait::async_trait;
+use coffer_fe_meta::catalog::table::{Partition, Table};
+use coffer_proto::ids::BackendId;
+use coffer_table::ColumnType;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::common::stats::Precision;
+use datafusion::common::{DFSchema, Result, Statistics, internal_err, project_schema};
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::physical_expr::expressions::Column;
+use datafusion::physical_expr::{PhysicalExpr, conjunction_opt};
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::projection::ProjectionExec;
+use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+type Conditions = Vec<Arc<dyn PhysicalExpr>>;
+
+/// A table.
+#[derive(Debug)]
+pub(crate) struct CofferTable {
+    pinned: PinnedTable,
+    schema: SchemaRef,
+    source: Arc<dyn Source>,
+    known: Arc<Known>,
+    /// For all scans of the statement.
+    away: Away,
+}
+
+impl CofferTable {
+    pub(crate) fn new(pinned: PinnedTable, source: Arc<dyn Source>, known: Arc<Known>) -> CofferTable {
+        CofferTable { schema: declared(&pinned.table.schema), pinned, source, known, away: Away::default() }
+    }
+
+    /// Whether ALTER TABLE changed the columns since files were written: backends have to be told what they are now.
+    fn is_changed(&self) -> bool {
+        self.pinned.table.schema.past.is_in_files()
+    }
+
+    /// Whether backends apply this.
+    fn is_exact(&self, filter: &Arc<dyn PhysicalExpr>) -> bool {
+        exact(filter, &self.schema).is_some()
+    }
+
+    /// The conditions that backends apply, and those that nobody does: the engine may put a condition that backends know in
+    /// another form after it was told so. What is useful for leaving out partitions it applies itself.
+    fn pushed(&self, filters: &[Expr]) -> Result<(Conditions, Conditions)> {
+        let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
+        let columns = key_columns(&self.pinned.table);
+        let (mut pushed, mut left) = (Vec::new(), Vec::new());
+        for filter in filters {
+            match physical(filter, &schema) {
+                Some(filter) if self.is_exact(&filter) => pushed.push(filter),
+                _ if is_useful(&columns, filter) => {}
+                Some(filter) => left.push(filter),
+                None => return internal_err!("scan of table '{}': nobody applies {filter}", self.pinned.table.name),
+            }
+        }
+        Ok((pushed, left))
+    }
+
+    /// A scan of all rows.
+    fn spec(&self, projection: Option<&Vec<usize>>) -> Result<ScanSpec> {
+        Ok(ScanSpec {
+            table: self.pinned.table.id,
+            table_name: self.pinned.table.name.clone(),
+            schema: project_schema(&self.schema, projection)?,
+            changed: match self.is_changed() {
+                // A schema is plain data: it always becomes JSON.
+                true => serde_json::to_string(&self.pinned.table.schema).unwrap_or_default(),
+                false => String::new(),
+            },
+            limit: None,
+            condition: None,
+            hints: Vec::new(),
+            addresses: Arc::clone(&self.pinned.addresses),
+            away: self.away.clone(),
+        })
+    }
+
+    /// What is known of the rows of these tablets that meet conditions.
+    async fn statistics(&self, tablets: &[&TabletRead], pushed: &[Arc<dyn PhysicalExpr>]) -> Result<Statistics> {
+        let statistics = match self.known.of(&self.source, &self.pinned, tablets).await {
+            Some(facts) => statistics(&self.schema, &facts),
+            None => {
+                let rows = self.rows(tablets).map_or(Precision::Absent, Precision::Inexact);
+                Statistics { num_rows: rows, ..Statistics::new_unknown(&self.schema) }
+            }
+        };
+        let Some(condition) = conjunction_opt(pushed.iter().cloned()) else { return Ok(statistics) };
+        // The engine's own estimate of a filter, as if it stood above a scan of everything.
+        let facts = Facts { statistics, shown: String::new(), pushed: Vec::new() };
+        let whole = ScanExec::new(Arc::clone(&self.source), self.spec(None)?, Vec::new(), facts);
+        let filter = FilterExec::try_new(condition, Arc::new(whole))?;
+        let estimate = StatisticsContext::new().compute(&filter, &StatisticsArgs::new())?;
+        Ok(Arc::unwrap_or_clone(estimate).to_inexact())
+    }
+
+    fn rows(&self, tablets: &[&TabletRead]) -> Option<usize> {
+        let rows_of = |tablet: &&TabletRead| {
+            let reported = |replica: &BackendId| self.source.reported(tablet.tablet, *replica);
+            tablet.replicas.iter().filter_map(reported).max_by_key(|seen| seen.version).map(|seen| seen.rows)
+        };
+        tablets.iter().map(rows_of).try_fold(0, |sum, rows| Some(sum + rows? as usize))
+    }
+}
+
+/// The columns, with the digits of a second that their times were declared with.
+fn declared(schema: &coffer_table::Schema) -> SchemaRef {
+    let arrow = schema.arrow();
+    let fields = schema.columns.iter().zip(arrow.fields()).map(|(column, field)| match column.kind {
+        ColumnType::DateTime { scale } => {
+            let digits = HashMap::from([(FRACTION.to_owned(), scale.to_string())]);
+            Arc::new(field.as_ref().clone().with_metadata(digits))
+        }
+        _ => Arc::clone(field),
+    });
+    Arc::new(Schema::new(fields.collect::<Vec<_>>()))
+}
+
+/// The partition columns with their types.
+fn key_columns(table: &Table) -> Vec<KeyColumn<'_>> {
+    let column = |name: &String| {
+        let position = table.schema.index_of(name)?;
+        Some((table.schema.columns[position].name.as_str(), table.schema.columns[position].kind))
+    };
+    table.partition_columns.iter().filter_map(column).collect::<Vec<(&str, ColumnType)>>()
+}
+
+#[async_trait]
+impl TableProvider for CofferTable {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        let columns = key_columns(&self.pinned.table);
+        let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
+        let answer = |filter: &&Expr| {
+            if physical(filter, &schema).is_some_and(|filter| self.is_exact(&filter)) {
+                TableProviderFilterPushDown::Exact
+            } else if is_useful(&columns, filter) {
+                TableProviderFilterPushDown::Inexact
+            } else {
+                TableProviderFilterPushDown::Unsupported
+            }
+        };
+        Ok(filters.iter().map(answer).collect())
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let (pushed, left) = self.pushed(filters)?;
+        if let Some(condition) = conjunction_opt(left) {
+            let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
+            let columns = key_columns(&self.pinned.table);
+            let is_exact = |filter: &Expr| physical(filter, &schema).is_some_and(|filter| self.is_exact(&filter));
+            let known = |filter: &&Expr| is_exact(filter) || is_useful(&columns, filter);
+            let others: Vec<Expr> = filters.iter().filter(known).cloned().collect();
+            let all = FilterExec::try_new(condition, self.scan(state, None, &others, None).await?)?;
+            let Some(wanted) = projection else { return Ok(Arc::new(all)) };
+            let column = |at: &usize| {
+                let name = self.schema.field(*at).name();
+                (Arc::new(Column::new(name, *at)) as Arc<dyn PhysicalExpr>, name.clone())
+            };
+            return Ok(Arc::new(ProjectionExec::try_new(
+                wanted.iter().map(column).collect::<Vec<_>>(),
+                Arc::new(all),
+            )?));
+        }
+        let table = &self.pinned.table;
+        let buckets = Buckets::new(table, filters);
+        let allowed = Allowed::new(&key_columns(table), filters);
+        let total = table.partitions.len();
+        let tablets = self.pinned.reads(|partition| allowed.may_hold(partition.range.as_ref()), &buckets);
+        let holds = |part: &&Partition| self.pinned.includes(part) && allowed.may_hold(part.range.as_ref());
+        let chosen = table.partitions.values().filter(holds).count();
+        let count = tablets.len();
+        let source = Arc::clone(&self.source);
+        let standing = |tablet: &TabletRead, backend| {
+            let reported = source.reported(tablet.tablet, backend);
+            match reported {
+                _ if !source.alive(backend) => Standing::Dead,
+                Some(seen) if seen.version < tablet.version => Standing::Behind,
+                _ => Standing::Good,
+            }
+        };
+        let streams = assign(tablets, standing, state.config().target_partitions());
+        let statistics = self.statistics(&streams.iter().flatten().collect::<Vec<_>>(), &pushed).await?;
+        let statistics = if limit.is_some() { statistics.to_inexact() } else { statistics };
+        let condition = all(pushed.iter().filter_map(|filter| exact(filter, &self.schema)).collect());
+        let spec = ScanSpec { limit, condition, ..self.spec(projection)? };
+        let shown = format!("partitions={chosen}/{total}, tablets={count}");
+        Ok(Arc::new(ScanExec::new(
+            Arc::clone(&self.source),
+            spec,
+            streams,
+            Facts { statistics: statistics.project(projection), shown, pushed },
+        )))
+    }
+}

@@ -1,0 +1,64 @@
+//! The rows of a query on their way to the client.
+
+use crate::encode;
+use crate::scan::source::Batches;
+use coffer_mysql::{Column, Row};
+use coffer_stdx::Result;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::{Schema, SchemaRef};
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
+
+/// A running query. Dropping it ends the query.
+pub struct QueryStream {
+    /// The columns, for the protocol.
+    pub columns: Vec<Column>,
+    schema: SchemaRef,
+    pub(super) batches: Batches,
+}
+
+impl QueryStream {
+    /// `headings` replace the engine's names when there is one for each column.
+    pub(super) fn new(schema: SchemaRef, headings: Option<Vec<String>>, batches: Batches) -> QueryStream {
+        QueryStream { columns: columns(&schema, headings), schema, batches }
+    }
+
+    /// The Arrow schema of the batches.
+    pub fn schema(&self) -> SchemaRef {
+        SchemaRef::clone(&self.schema)
+    }
+
+    /// The result as Arrow batches.
+    pub fn into_batches(self) -> BoxStream<'static, Result<RecordBatch>> {
+        self.batches
+    }
+
+    /// The result as rows, some at a time.
+    pub fn into_rows(self) -> BoxStream<'static, Result<Vec<Row>>> {
+        self.into_slices(encode::ROWS_AT_A_TIME).and_then(|slice| std::future::ready(encode::rows(&slice))).boxed()
+    }
+
+    /// The result as batches of at most `rows` rows.
+    pub fn into_slices(self, rows: usize) -> Batches {
+        let slices = self.batches.map_ok(move |batch| {
+            let starts = (0..batch.num_rows()).step_by(rows);
+            futures::stream::iter(starts.map(move |start| Ok(batch.slice(start, rows.min(batch.num_rows() - start)))))
+        });
+        slices.try_flatten().boxed()
+    }
+}
+
+/// The columns of a result; `headings` as in [`QueryStream::new`].
+fn columns(schema: &Schema, headings: Option<Vec<String>>) -> Vec<Column> {
+    let mut columns = encode::columns(schema);
+    if let Some(headings) = headings.filter(|headings| headings.len() == columns.len()) {
+        columns.iter_mut().zip(headings).for_each(|(column, heading)| column.name = heading);
+    }
+    columns
+}
+
+impl std::fmt::Debug for QueryStream {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("QueryStream").field("columns", &self.columns).finish_non_exhaustive()
+    }
+}

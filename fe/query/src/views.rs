@@ -1,0 +1,304 @@
+//! Views: found beneath a statement, planned from the bottom up, and put where the engine looks for tables.
+//!
+//! A view is kept as text with the database in front of every table, so that it means the same in every session. A user
+//! needs SELECT on the view alone; what the view reads is read for it.
+
+use crate::catalog::ViewSlots;
+use crate::encode::FRACTION;
+use crate::errors::from_engine;
+use crate::lookup::{Lookup, Metadata, Target};
+use crate::scan::pin::Pinned;
+use crate::statement::{self, Parsed, Wanted};
+use crate::{Executor, Request, SAME_NAMES, on_deep_stack, plan_statement, stars};
+use coffer_fe_meta::catalog::view::View;
+use coffer_fe_meta::error::{Error, Result, no_database};
+use coffer_fe_sql::ast::ObjectName;
+use coffer_table::{Column, ColumnType};
+use datafusion::arrow::datatypes::{DataType, Field};
+use datafusion::datasource::ViewTable;
+use datafusion::execution::session_state::SessionState;
+use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder};
+use datafusion::prelude::{Expr, SessionContext};
+use datafusion::sql::sqlparser::ast::{self as sql, Ident, ObjectNamePart, VisitorMut};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+/// Views beneath one statement.
+const MAX_VIEWS: usize = 64;
+/// The query of a view as it is kept.
+const MAX_KEPT_BYTES: usize = 1 << 20;
+
+/// A view beneath a statement; what it reads comes before it.
+pub(super) struct Beneath {
+    database: String,
+    view: View,
+    parsed: Parsed,
+    wanted: Wanted,
+}
+
+/// What CREATE VIEW keeps of a query.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Described {
+    /// With the database in front of every table.
+    pub query: String,
+    /// As the query calls and types them.
+    pub columns: Vec<Column>,
+    /// Database and name of every view it reads, also by way of others.
+    pub views: Vec<(String, String)>,
+}
+
+/// The views that these names mean, and those that they read, from the bottom up.
+pub(super) async fn beneath(
+    metadata: &dyn Metadata,
+    session: &SessionState,
+    wanted: &Wanted,
+    current: Option<&str>,
+) -> Result<Vec<Beneath>> {
+    let mut found = Vec::new();
+    visit(metadata, session, wanted, current, &mut Vec::new(), &mut found).await?;
+    Ok(found)
+}
+
+async fn visit(
+    metadata: &dyn Metadata,
+    session: &SessionState,
+    wanted: &Wanted,
+    current: Option<&str>,
+    path: &mut Vec<(String, String)>,
+    found: &mut Vec<Beneath>,
+) -> Result<()> {
+    if wanted.names.is_empty() {
+        return Ok(());
+    }
+    for (database, view) in metadata.lookup(Lookup::new(Target::Views, wanted, current)).await?.views {
+        if found.iter().any(|other| other.view.id == view.id) {
+            continue;
+        }
+        let here = (database.clone(), view.name.clone());
+        if path.contains(&here) {
+            return Err(Error::invalid(format!("View '{}.{}' reads itself", here.0, here.1)));
+        }
+        if path.len() + found.len() >= MAX_VIEWS {
+            return Err(Error::limit(format!("a statement reads at most {MAX_VIEWS} views")));
+        }
+        path.push(here);
+        let mut parsed = statement::parse(&view.query)?;
+        let wanted = parsed.tables(session, Some(&database))?;
+        Box::pin(visit(metadata, session, &wanted, Some(&database), path, found)).await?;
+        path.pop();
+        found.push(Beneath { database, view, parsed, wanted });
+    }
+    Ok(())
+}
+
+/// Pin what the views read, and give what each says of columns the case in which they were declared.
+pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &mut [Beneath]) -> Result<()> {
+    for one in beneath {
+        let shown = |error: Error| {
+            let text = format!("View '{}.{}': {}", one.database, one.view.name, error.message());
+            Error::new(error.kind(), text).numbered(error.number())
+        };
+        let lookup = Lookup::new(Target::TablesOfView, &one.wanted, Some(&one.database));
+        let own = metadata.lookup(lookup).await.map_err(shown)?;
+        one.parsed.fix_names(&own, one.wanted.catalog);
+        for (database, tables) in own.databases {
+            pinned.databases.entry(database).or_default().extend(tables);
+        }
+        pinned.databases.entry(one.database.clone()).or_default();
+    }
+    Ok(())
+}
+
+/// Plan them in order; each is there for those above it.
+pub(super) async fn plan(context: &SessionContext, slots: &ViewSlots, beneath: Vec<Beneath>) -> Result<()> {
+    for one in beneath {
+        let Beneath { database, view, parsed, .. } = one;
+        let plan = plan_either_way(context, parsed).await;
+        let plan = plan.and_then(|plan| renamed(plan, &view)).map_err(|error| {
+            let text = format!("View '{database}.{}': {}", view.name, error.message());
+            Error::new(error.kind(), text).numbered(error.number())
+        })?;
+        slots.put(&database, &view.name, Arc::new(ViewTable::new(plan, Some(view.query.clone()))));
+    }
+    Ok(())
+}
+
+async fn plan_either_way(context: &SessionContext, mut parsed: Parsed) -> Result<LogicalPlan> {
+    let mut plan = plan_statement(context, parsed.clone()).await;
+    if plan.as_ref().is_err_and(|error| error.message().contains(SAME_NAMES)) {
+        parsed.name_expressions();
+        plan = plan_statement(context, parsed).await;
+    }
+    plan.map_err(|error| from_engine(&error))
+}
+
+/// The columns under the names that the view gives them.
+fn renamed(plan: LogicalPlan, view: &View) -> Result<LogicalPlan> {
+    let columns = plan.schema().columns();
+    if columns.len() != view.columns.len() {
+        return Err(Error::conflict(format!(
+            "its query has {} columns now and had {} when it was made: make it anew",
+            columns.len(),
+            view.columns.len()
+        )));
+    }
+    let pairs = columns.into_iter().zip(&view.columns);
+    let named: Vec<Expr> = pairs.map(|(column, named)| Expr::Column(column).alias(&named.name)).collect();
+    let plan = LogicalPlanBuilder::from(plan).project(named).and_then(LogicalPlanBuilder::build);
+    plan.map_err(|error| from_engine(&error))
+}
+
+impl Executor {
+    /// Read a query as CREATE VIEW keeps it. Fails on what the caller may not read.
+    pub(super) async fn describe(&self, mut request: Request, metadata: Arc<dyn Metadata>) -> Result<Described> {
+        let executor = self.clone();
+        on_deep_stack(self.lane.handle().clone(), async move {
+            let mut parsed = statement::parse(&request.sql)?;
+            let current = request.caller.database.as_deref();
+            let mut named = parsed.clone();
+            let wanted = named.tables(&executor.base, current)?;
+            if wanted.catalog {
+                return Err(Error::not_supported("views of information_schema are not supported"));
+            }
+            let query = qualified(&mut parsed.clone(), &wanted, current)?;
+            let views = beneath(metadata.as_ref(), &executor.base, &wanted, current).await?;
+            let views = views.into_iter().map(|one| (one.database, one.view.name)).collect();
+            let headings = parsed.take_headings();
+            // Rights are checked on what is kept, and without a current database: it must mean the same wherever it is read.
+            request.caller.database = None;
+            let query = executor.without_stars(&request, metadata.as_ref(), &query).await?;
+            let mut kept = statement::parse(&query)?;
+            kept.take_headings();
+            let (_, plan) = executor.plan(&request, metadata.as_ref(), kept).await?;
+            let fields = plan.schema().fields();
+            let columns = fields.iter().enumerate().map(|(at, field)| {
+                let heading = headings.as_ref().and_then(|headings| headings.get(at));
+                column(heading.unwrap_or(field.name()), field)
+            });
+            Ok(Described { query, columns: columns.collect(), views })
+        })
+        .await
+    }
+
+    /// A query with the columns that its stars mean now.
+    async fn without_stars(&self, request: &Request, metadata: &dyn Metadata, query: &str) -> Result<String> {
+        let mut parsed = statement::parse(query)?;
+        let mut columns = Vec::new();
+        for probe in stars::probes(&mut parsed)? {
+            // What is wrong with a probe is wrong with the whole, and is told when that is planned.
+            let planned = self.plan(request, metadata, probe).await;
+            columns.push(planned.map(|(_, plan)| plan.schema().columns()).unwrap_or_default());
+        }
+        stars::spell_out(&mut parsed, columns);
+        let text = parsed.text()?;
+        if text.len() > MAX_KEPT_BYTES {
+            return Err(Error::limit(format!(
+                "with its columns for each *, a view has at most {MAX_KEPT_BYTES} bytes"
+            )));
+        }
+        Ok(text)
+    }
+}
+
+/// The text with the current database in front of every table that has none.
+fn qualified(parsed: &mut Parsed, wanted: &Wanted, current: Option<&str>) -> Result<String> {
+    let bare = wanted.names.iter().filter(|name| name.database.is_none());
+    let real = |name: &ObjectName| wanted.parts.get(&name.name).map_or(name.name.clone(), |part| part.table.clone());
+    let names: BTreeSet<String> = bare.map(real).collect();
+    if !names.is_empty() {
+        let database = current.ok_or_else(no_database)?.to_owned();
+        parsed.visit(&mut Qualify { names, database, scopes: Vec::new() });
+    }
+    parsed.text()
+}
+
+struct Qualify {
+    names: BTreeSet<String>,
+    database: String,
+    /// Of each query around the place: the names that its WITH gives, and how many of them hold so far. They hide tables.
+    scopes: Vec<(Vec<String>, usize)>,
+}
+
+impl VisitorMut for Qualify {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &mut sql::Query) -> ControlFlow<()> {
+        let given = query.with.iter().flat_map(|with| &with.cte_tables).map(|cte| cte.alias.name.value.clone());
+        let is_recursive = query.with.as_ref().is_some_and(|with| with.recursive);
+        self.scopes.push((given.collect(), usize::from(is_recursive)));
+        ControlFlow::Continue(())
+    }
+
+    // The first queries to end within another are those of its WITH, in order.
+    fn post_visit_query(&mut self, _: &mut sql::Query) -> ControlFlow<()> {
+        self.scopes.pop();
+        if let Some((_, holding)) = self.scopes.last_mut() {
+            *holding += 1;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, factor: &mut sql::TableFactor) -> ControlFlow<()> {
+        let mut of_with = self.scopes.iter().flat_map(|(given, holding)| given.iter().take(*holding));
+        if let sql::TableFactor::Table { name: relation, partitions, .. } = factor
+            && let [ObjectNamePart::Identifier(only)] = relation.0.as_mut_slice()
+            && self.names.contains(&only.value)
+            // What has partitions is a table.
+            && !(partitions.is_empty() && of_with.any(|name| *name == only.value))
+        {
+            only.quote_style = Some('`');
+            let database = Ident::with_quote('`', &self.database);
+            relation.0.insert(0, ObjectNamePart::Identifier(database));
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn column(name: &str, field: &Field) -> Column {
+    let digits = field.metadata().get(FRACTION).and_then(|digits| digits.parse().ok());
+    let kind = match field.data_type() {
+        DataType::Boolean => ColumnType::Boolean,
+        DataType::Int8 => ColumnType::TinyInt,
+        DataType::Int16 | DataType::UInt8 => ColumnType::SmallInt,
+        DataType::Int32 | DataType::UInt16 => ColumnType::Int,
+        DataType::Int64 | DataType::UInt32 => ColumnType::BigInt,
+        DataType::UInt64 => ColumnType::LargeInt,
+        DataType::Float16 | DataType::Float32 => ColumnType::Float,
+        DataType::Float64 => ColumnType::Double,
+        DataType::Decimal128(38, 0) => ColumnType::LargeInt,
+        DataType::Decimal128(precision, scale) => {
+            ColumnType::Decimal { precision: *precision, scale: u8::try_from(*scale).unwrap_or(0) }
+        }
+        DataType::Date32 | DataType::Date64 => ColumnType::Date,
+        DataType::Timestamp(..) => ColumnType::DateTime { scale: digits.unwrap_or(0) },
+        _ => ColumnType::String,
+    };
+    Column {
+        name: name.to_owned(),
+        kind,
+        nullable: field.is_nullable(),
+        default: None,
+        key: false,
+        comment: String::new(),
+        aggregate: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_sql::view_text::reads;
+
+    #[test]
+    fn a_name_of_with_hides_the_table_of_that_name() {
+        let mut parsed = statement::parse("WITH t AS (SELECT x FROM t WHERE x > 1) SELECT x FROM t").unwrap();
+        let names = vec![ObjectName { database: None, name: "t".to_owned() }];
+        let wanted = Wanted { names, parts: Default::default(), catalog: false };
+        let kept = qualified(&mut parsed, &wanted, Some("d")).unwrap();
+        assert_eq!(kept, "WITH t AS (SELECT x FROM `d`.`t` WHERE x > 1) SELECT x FROM t");
+        let mut parsed = statement::parse("WITH t AS (SELECT 1) SELECT x FROM t PARTITION (p)").unwrap();
+        assert!(reads(&qualified(&mut parsed, &wanted, Some("d")).unwrap(), "d", "t"));
+    }
+}

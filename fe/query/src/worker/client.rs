@@ -1,0 +1,148 @@
+//! Runs a statement in a worker: answers its catalog lookups, limits its planning time and receives its rows.
+//!
+//! Dropping a future or stream of this file ends the worker. That is how KILL, timeouts and disconnects stop the work.
+
+use super::batches;
+use super::credentials::Credentials;
+use super::pool::{Lease, Pool};
+use super::process::{Process, Worker, unexpected};
+use super::protocol::{self, Action, Command, Failure, Reply, Setup};
+use crate::lookup::Snapshot;
+use crate::scan::source::{Batches, Health, Reports};
+use crate::{Described, QueryStream, Request};
+use arrow::array::RecordBatch;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::limits::MAX_PLANNING_CPU;
+use futures::{StreamExt, TryStreamExt};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+/// How often the CPU time of a planning worker is read.
+const CPU_CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// Runs statements in worker processes.
+#[derive(Clone)]
+pub(crate) struct Workers {
+    pool: Arc<Pool>,
+    health: Arc<dyn Health>,
+}
+
+impl Workers {
+    pub(crate) fn new(health: Arc<dyn Health>, config: &Config) -> Result<Workers> {
+        let setup = Setup {
+            memory_bytes: config.query_memory_mb.saturating_mul(1 << 20),
+            credentials: Credentials::read(config)?,
+            log: config.log.clone(),
+            spill_dir: std::env::temp_dir(),
+        };
+        Ok(Workers { pool: Pool::start(setup), health })
+    }
+
+    pub(crate) async fn query(&self, request: Request, snapshot: Arc<Snapshot>) -> Result<QueryStream> {
+        self.stream(Action::Query, request, snapshot).await
+    }
+
+    pub(crate) async fn prepare(&self, request: Request, snapshot: Arc<Snapshot>) -> Result<QueryStream> {
+        let mut stream = self.stream(Action::Prepare, request, snapshot).await?;
+        // Only a worker whose result was read to the end is reused.
+        stream.batches.try_next().await?;
+        Ok(stream)
+    }
+
+    pub(crate) async fn describe(&self, request: Request, snapshot: Arc<Snapshot>) -> Result<Described> {
+        let (lease, reply) = self.plan(Action::Describe, request, snapshot).await?;
+        let Reply::Described(described) = reply else { return Err(unexpected()) };
+        lease.release();
+        Ok(described)
+    }
+
+    async fn stream(&self, action: Action, request: Request, snapshot: Arc<Snapshot>) -> Result<QueryStream> {
+        let (mut lease, reply) = self.plan(action, request, snapshot).await?;
+        let Reply::Planned(names) = reply else { return Err(unexpected()) };
+        let schema = batches::decode(&lease.worker.frame().await?)?.schema();
+        Ok(QueryStream::new(schema, Some(names), rows(lease)))
+    }
+
+    /// Give a statement to a worker and wait for the outcome of planning.
+    async fn plan(&self, action: Action, request: Request, snapshot: Arc<Snapshot>) -> Result<(Lease, Reply)> {
+        let mut lease = self.pool.lease().await?;
+        lease.worker.send(&protocol::encode(&Command::Run(action, request))?).await?;
+        let process = Arc::clone(&lease.worker.process);
+        let reply = tokio::select! {
+            reply = self.answer_lookups(&mut lease.worker, snapshot) => reply?,
+            error = planning_limit(&process) => return Err(error),
+        };
+        if let Reply::Failed(failure) = reply {
+            lease.release();
+            return Err(failure.into());
+        }
+        Ok((lease, reply))
+    }
+
+    /// Returns the first reply that is not a lookup.
+    async fn answer_lookups(&self, worker: &mut Worker, snapshot: Arc<Snapshot>) -> Result<Reply> {
+        loop {
+            let lookup = match worker.reply().await? {
+                Reply::Lookup(lookup) => lookup,
+                other => return Ok(other),
+            };
+            let (snapshot, health) = (Arc::clone(&snapshot), Arc::clone(&self.health));
+            // A table may have hundreds of thousands of tablets.
+            let answer = tokio::task::spawn_blocking(move || {
+                let resolved = snapshot.resolve(lookup).map(|pinned| {
+                    let reports = Reports::about(&pinned, health.as_ref());
+                    (pinned, reports)
+                });
+                protocol::encode(&Command::Resolved(resolved.map_err(Failure::from)))
+            });
+            worker.send(&answer.await.map_err(|error| Error::bug(format!("catalog lookup: {error}")))??).await?;
+        }
+    }
+}
+
+/// Completes when planning has used up its time. CPU time is counted so that a busy machine refuses nothing more.
+async fn planning_limit(process: &Process) -> Error {
+    let allowed = process.cpu_time() + MAX_PLANNING_CPU;
+    loop {
+        tokio::time::sleep(CPU_CHECK_EVERY).await;
+        if process.cpu_time() > allowed {
+            return Error::limit(format!(
+                "the query exceeds the planning time limit of {} s; simplify its expressions or split it into several statements",
+                MAX_PLANNING_CPU.as_secs()
+            ));
+        }
+    }
+}
+
+/// The rows of a planned statement. They are read one batch ahead, so that a short result frees its worker even when the
+/// client leaves it in a cursor.
+fn rows(lease: Lease) -> Batches {
+    let (sender, receiver) = mpsc::channel(1);
+    let task = AbortOnDropHandle::new(tokio::spawn(receive(lease, sender)));
+    let batches = futures::stream::try_unfold((receiver, task), |(mut receiver, task)| async {
+        match receiver.recv().await {
+            Some(batch) => Ok(Some((batch, (receiver, task)))),
+            None => task.await.map_err(|error| Error::bug(format!("receive query results: {error}")))?.map(|()| None),
+        }
+    });
+    batches.boxed()
+}
+
+async fn receive(mut lease: Lease, sender: mpsc::Sender<RecordBatch>) -> Result<()> {
+    let outcome = loop {
+        match lease.worker.reply().await? {
+            Reply::Rows => {
+                let Ok(room) = sender.reserve().await else { return Ok(()) };
+                room.send(batches::decode(&lease.worker.frame().await?)?);
+            }
+            Reply::End => break Ok(()),
+            Reply::Failed(failure) => break Err(failure.into()),
+            _ => return Err(unexpected()),
+        }
+    };
+    lease.release();
+    outcome
+}

@@ -1,0 +1,146 @@
+//! The main loop of a worker process.
+//!
+//! The main thread only moves messages; planning and execution have other threads. It therefore always notices when the
+//! frontend closes the socket or dies, and exits.
+
+use super::batches::{self, Encoder};
+use super::protocol::{self, Action, Command, MAX_COMMAND_BYTES, Reply, Setup, read_frame, write_frame};
+use crate::lookup::{Lookup, Metadata};
+use crate::scan::pin::Pinned;
+use crate::scan::source::{Flight, Relayed};
+use crate::thread_pool::Lane;
+use crate::{Executor, PLAN_STACK_BYTES, Request};
+use arrow::array::RecordBatch;
+use async_trait::async_trait;
+use coffer_fe_meta::error::{Error, Result};
+use datafusion::execution::memory_pool::MemoryConsumer;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::{Mutex, mpsc};
+
+/// Serve the frontend on standard input until it closes the socket. `version` is what `version()` returns.
+pub fn run_worker(version: &'static str) -> Result<()> {
+    let socket = std::os::unix::net::UnixStream::from(std::io::stdin().as_fd().try_clone_to_owned()?);
+    socket.set_nonblocking(true)?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let (mut input, output) = UnixStream::from_std(socket)?.into_split();
+        let setup: Setup = protocol::decode(&read_frame(&mut input, MAX_COMMAND_BYTES).await?)?;
+        coffer_stdx::telemetry::start(&setup.log);
+        confine(setup.memory_bytes);
+        setup.credentials.install()?;
+        let (sender, commands) = mpsc::channel(1);
+        let frontend =
+            Arc::new(Frontend { output: Mutex::new(output), commands: Mutex::new(commands), reports: Arc::default() });
+        let source = Arc::new(Flight::new(Arc::clone(&frontend.reports) as _));
+        let executor = Executor::new(source, setup.memory_bytes)?;
+        let ended = tokio::select! {
+            biased;
+            ended = listen(input, sender, &executor) => ended,
+            ended = serve(&frontend, &executor, version) => ended,
+        };
+        // The frontend removes it too, but may be dead.
+        let _ = std::fs::remove_dir_all(&setup.spill_dir);
+        ended
+    })
+}
+
+/// Set the kernel's limits. They back up the frontend's measurements, so a system that forbids them still runs queries.
+fn confine(memory_bytes: usize) {
+    // RLIMIT_DATA counts untouched pages too: thread stacks and the spare capacity of buffers.
+    let data = memory_bytes.saturating_mul(2).saturating_add(Lane::stack_bytes() + 2 * PLAN_STACK_BYTES);
+    for (resource, limit) in [(Resource::Data, data as u64), (Resource::Core, 0)] {
+        let inherited = getrlimit(resource);
+        let current = Some(inherited.current.map_or(limit, |current| current.min(limit)));
+        if let Err(error) = setrlimit(resource, Rlimit { current, ..inherited }) {
+            tracing::warn!(%error, ?resource, "cannot set a resource limit");
+        }
+    }
+    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "1000") {
+        tracing::warn!(%error, "cannot raise oom_score_adj");
+    }
+    // Only for `ps` and `top`, which would show "exe".
+    let _ = rustix::thread::set_name(c"coffer-query");
+}
+
+/// Read commands until the frontend is gone.
+async fn listen(mut input: OwnedReadHalf, commands: mpsc::Sender<Command>, executor: &Executor) -> Result<()> {
+    let withheld = MemoryConsumer::new("other queries").register(&executor.base.runtime_env().memory_pool);
+    while let Ok(frame) = read_frame(&mut input, MAX_COMMAND_BYTES).await {
+        match protocol::decode(&frame)? {
+            Command::Withhold(bytes) => withheld.resize(bytes),
+            command => commands.try_send(command).map_err(|_| unexpected())?,
+        }
+    }
+    Ok(())
+}
+
+async fn serve(frontend: &Arc<Frontend>, executor: &Executor, version: &'static str) -> Result<()> {
+    loop {
+        frontend.send(&Reply::Ready, None).await?;
+        let Some(Command::Run(action, mut request)) = frontend.receive().await else { return Err(unexpected()) };
+        request.caller.version = version;
+        let last = run(frontend, executor, action, request).await;
+        frontend.send(&last.unwrap_or_else(|error| Reply::Failed(error.into())), None).await?;
+        frontend.reports.clear();
+        // After an error or a LIMIT, other branches of the plan may still be computing.
+        executor.lane.idle().await;
+    }
+}
+
+/// Run a statement and return the reply that ends it.
+async fn run(frontend: &Arc<Frontend>, executor: &Executor, action: Action, request: Request) -> Result<Reply> {
+    let metadata = Arc::clone(frontend);
+    let stream = match action {
+        Action::Query => executor.query(request, metadata).await?,
+        Action::Prepare => executor.prepare(request, metadata).await?,
+        Action::Describe => return executor.describe(request, metadata).await.map(Reply::Described),
+    };
+    let names = stream.columns.iter().map(|column| column.name.clone()).collect();
+    let schema = batches::encode(&RecordBatch::new_empty(stream.schema()))?;
+    frontend.send(&Reply::Planned(names), Some(&schema)).await?;
+    let mut encoder = Encoder::new(stream.into_batches());
+    while let Some(batch) = encoder.next().await? {
+        frontend.send(&Reply::Rows, Some(&batch)).await?;
+    }
+    Ok(Reply::End)
+}
+
+/// The connection to the frontend.
+struct Frontend {
+    output: Mutex<OwnedWriteHalf>,
+    commands: Mutex<mpsc::Receiver<Command>>,
+    reports: Arc<Relayed>,
+}
+
+impl Frontend {
+    async fn send(&self, reply: &Reply, batch: Option<&[u8]>) -> Result<()> {
+        let mut output = self.output.lock().await;
+        write_frame(&mut *output, &protocol::encode(reply)?).await?;
+        match batch {
+            Some(batch) => write_frame(&mut *output, batch).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn receive(&self) -> Option<Command> {
+        self.commands.lock().await.recv().await
+    }
+}
+
+#[async_trait]
+impl Metadata for Frontend {
+    async fn lookup(&self, lookup: Lookup) -> Result<Pinned> {
+        self.send(&Reply::Lookup(lookup), None).await?;
+        let Some(Command::Resolved(resolved)) = self.receive().await else { return Err(unexpected()) };
+        let (pinned, reports) = resolved?;
+        self.reports.add(reports);
+        Ok(pinned)
+    }
+}
+
+fn unexpected() -> Error {
+    Error::bug("a query worker received an unexpected command")
+}

@@ -1,0 +1,51 @@
+//! The replicated log below the state: openraft with its log and snapshots in files of ours. All that the rest of the
+//! frontend sees of it is [`Meta`].
+//!
+//! Modules, bottom to top: `snapshot_file` |
+//! `types`, `image`, `directory`, `request` | `log`, `snapshot`, `state_machine`, `statistics`, `storage` | `pre_vote`,
+//! `election_timer`, `peers`, `leadership`, `proposer` | `network`, `core` | `barrier`, `election` | `handle` | `bootstrap` |
+//! `service`, `membership`, `upgrade`, `offline`.
+
+mod barrier;
+mod bootstrap;
+#[cfg(test)]
+mod cluster_tests;
+mod core;
+mod directory;
+mod election;
+mod election_timer;
+mod handle;
+mod image;
+mod leadership;
+mod log;
+pub mod membership;
+mod network;
+pub mod offline;
+mod peers;
+mod pre_vote;
+#[cfg(test)]
+mod pre_vote_tests;
+mod proposer;
+mod request;
+pub mod service;
+#[cfg(test)]
+mod simulation_tests;
+mod snapshot;
+mod snapshot_file;
+mod state_machine;
+mod statistics;
+mod storage;
+#[cfg(test)]
+mod storage_tests;
+#[cfg(test)]
+mod tests;
+mod types;
+pub mod upgrade;
+
+pub use directory::FIRST_NODE;
+pub use handle::{Leader, Meta, Opening};
+pub use leadership::Leadership;
+pub use peers::Peers;
+pub use request::{Request, ahead};
+pub use statistics::{Figures, SnapshotFigures};
+pub use types::NodeId;

@@ -1,0 +1,11 @@
+//! Rules for table definitions that DDL and RESTORE share: properties, indexes, colocation, replica placement and dynamic
+//! partitions. Pure.
+
+pub mod colocate;
+pub mod dynamic;
+mod ignored_properties;
+pub mod indexes;
+pub mod periods;
+pub mod placement;
+pub mod properties;
+pub mod text;

@@ -1,0 +1,249 @@
+//! Which backends get the replicas of new tablets. Pure.
+//!
+//! The replicas of a tablet go to distinct backends, on distinct hosts as far as there are some. The tablets of one statement
+//! spread over all backends in proportion to the free bytes of their disks, so that no table lies on one of them alone, and
+//! disks fill up together; of those that are equal, the one with the fewest tablets for its free bytes is first, so that small
+//! tables spread too, and then the one that was chosen longest ago. Backends that are nearly full come last.
+
+use coffer_fe_meta::command::Placement;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_proto::ids::BackendId;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+/// A backend whose disks are fuller than this comes last, percent.
+const NEARLY_FULL: u64 = 90;
+/// What a tablet weighs where most bytes are free, in quarters: smaller differences of free bytes do not count.
+const QUARTERS: u64 = 4;
+
+/// A backend that may take tablets.
+#[derive(Debug, Clone, Copy)]
+pub struct Candidate<'a> {
+    /// It.
+    pub backend: BackendId,
+    /// The machine it is on; what has the same name here is lost together.
+    pub host: &'a str,
+    /// The replicas it has now.
+    pub tablets: u64,
+    /// Bytes of its disks; 0 when they are not known.
+    pub total_bytes: u64,
+    /// Of those, free ones.
+    pub available_bytes: u64,
+}
+
+/// How much speaks against a backend, the heaviest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    nearly_full: bool,
+    /// What it got from these [`Places`].
+    given: u64,
+    /// All that it has.
+    load: u64,
+    /// When it was chosen last.
+    turn: u64,
+    backend: BackendId,
+}
+
+/// What does not change of a backend.
+#[derive(Debug, Clone, Copy)]
+struct Constant {
+    /// What one more tablet adds to its load.
+    weight: u64,
+    /// The number of its host.
+    host: usize,
+}
+
+/// Backends that may take tablets.
+#[derive(Debug)]
+pub struct Places {
+    heap: BinaryHeap<Reverse<Rank>>,
+    constants: BTreeMap<BackendId, Constant>,
+    hosts: usize,
+    turn: u64,
+}
+
+impl Places {
+    /// Backends of which only the number of replicas is known.
+    pub fn new(backends: impl IntoIterator<Item = (BackendId, u64)>) -> Places {
+        let unknown = |(backend, tablets)| Candidate { backend, host: "", tablets, total_bytes: 0, available_bytes: 0 };
+        Places::among(&backends.into_iter().map(unknown).collect::<Vec<_>>())
+    }
+
+    /// The backends that may be used.
+    pub fn among(candidates: &[Candidate<'_>]) -> Places {
+        let most = candidates.iter().map(|candidate| candidate.available_bytes).max().unwrap_or(0);
+        let weight = |candidate: &Candidate<'_>| {
+            let (most, free) = (u128::from(most), u128::from(candidate.available_bytes.max(1)));
+            match candidate.total_bytes {
+                0 => QUARTERS,
+                _ => u64::try_from((most * u128::from(QUARTERS) + free / 2) / free).unwrap_or(u64::MAX).max(1),
+            }
+        };
+        let mut hosts: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut constants = BTreeMap::new();
+        let mut heap = BinaryHeap::with_capacity(candidates.len());
+        for candidate in candidates {
+            let next = hosts.len();
+            let host = *hosts.entry(candidate.host).or_insert(next);
+            let weight = weight(candidate);
+            constants.insert(candidate.backend, Constant { weight, host });
+            let used = u128::from(candidate.total_bytes.saturating_sub(candidate.available_bytes));
+            heap.push(Reverse(Rank {
+                nearly_full: used * 100 > u128::from(candidate.total_bytes) * u128::from(NEARLY_FULL),
+                given: 0,
+                load: candidate.tablets.saturating_mul(weight),
+                turn: 0,
+                backend: candidate.backend,
+            }));
+        }
+        Places { heap, constants, hosts: hosts.len(), turn: 0 }
+    }
+
+    /// How many backends there are.
+    pub fn len(&self) -> usize {
+        self.heap.len()
+    }
+
+    /// Whether a backend is one of them.
+    pub fn has(&self, backend: BackendId) -> bool {
+        self.constants.contains_key(&backend)
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.heap.is_empty()
+    }
+
+    /// Places for the buckets of one partition.
+    pub fn place(&mut self, buckets: u32, replicas: u32) -> Result<Placement> {
+        if self.len() < replicas as usize {
+            return Err(too_few(replicas, self.len()));
+        }
+        let mut placement = Placement::with_capacity(buckets as usize);
+        for _ in 0..buckets {
+            let chosen = self.choose(replicas as usize)?;
+            placement.push(chosen.iter().map(|rank| rank.backend).collect());
+            for rank in chosen {
+                self.turn += 1;
+                let weight = self.constants.get(&rank.backend).map_or(QUARTERS, |constant| constant.weight);
+                let (given, load) = (rank.given.saturating_add(weight), rank.load.saturating_add(weight));
+                self.heap.push(Reverse(Rank { given, load, turn: self.turn, ..rank }));
+            }
+        }
+        Ok(placement)
+    }
+
+    /// Take the backends of one tablet out of the heap.
+    fn choose(&mut self, replicas: usize) -> Result<Vec<Rank>> {
+        let mut chosen = Vec::with_capacity(replicas);
+        let mut taken = BTreeSet::new();
+        // Better ones on hosts that have a replica already: they wait until every host has one.
+        let mut near = Vec::new();
+        while chosen.len() < replicas {
+            if taken.len() == self.hosts {
+                self.heap.extend(near.drain(..).map(Reverse));
+            }
+            // The caller made sure that there are enough.
+            let Some(Reverse(next)) = self.heap.pop() else { return Err(too_few(replicas as u32, chosen.len())) };
+            let host = self.constants.get(&next.backend).map_or(0, |constant| constant.host);
+            if taken.len() < self.hosts && taken.contains(&host) {
+                near.push(next);
+            } else {
+                taken.insert(host);
+                chosen.push(next);
+            }
+        }
+        self.heap.extend(near.into_iter().map(Reverse));
+        Ok(chosen)
+    }
+}
+
+/// What to say when there are fewer living backends than replicas.
+pub fn too_few(replicas: u32, alive: usize) -> Error {
+    Error::unavailable(format!(
+        "replication num should be less than the number of available backends. replication num is {replicas}, available \
+         backend num is {alive}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counts(placement: &Placement) -> BTreeMap<u64, usize> {
+        let mut counts = BTreeMap::new();
+        for backend in placement.iter().flatten() {
+            *counts.entry(backend.0).or_default() += 1;
+        }
+        counts
+    }
+
+    #[test]
+    fn replicas_are_distinct_and_spread_evenly() {
+        let mut places = Places::new([(BackendId(1), 0), (BackendId(2), 0), (BackendId(3), 0)]);
+        let placement = places.place(9, 2).unwrap();
+        assert!(placement.iter().all(|replicas| replicas.len() == 2 && replicas[0] != replicas[1]));
+        assert_eq!(counts(&placement), BTreeMap::from([(1, 6), (2, 6), (3, 6)]));
+        // The next partition goes on where this one ended.
+        let next = places.place(1, 2).unwrap();
+        let after = places.place(2, 2).unwrap();
+        assert_eq!(counts(&next).len() + counts(&after).len(), 2 + 3);
+    }
+
+    #[test]
+    fn a_new_backend_is_the_first_choice_and_no_table_lies_on_it_alone() {
+        let places = || Places::new([(BackendId(1), 5), (BackendId(2), 5), (BackendId(3), 0)]);
+        assert_eq!(counts(&places().place(1, 1).unwrap()), BTreeMap::from([(3, 1)]));
+        assert_eq!(counts(&places().place(30, 1).unwrap()), BTreeMap::from([(1, 10), (2, 10), (3, 10)]));
+    }
+
+    const TIB: u64 = 1 << 40;
+
+    fn candidate(id: u64, host: &str, total_bytes: u64, available_bytes: u64) -> Candidate<'_> {
+        Candidate { backend: BackendId(id), host, tablets: 0, total_bytes, available_bytes }
+    }
+
+    #[test]
+    fn disks_fill_up_by_their_free_bytes_and_full_ones_come_last() {
+        let placed = |candidates: &[Candidate<'_>], buckets, replicas| {
+            counts(&Places::among(candidates).place(buckets, replicas).unwrap())
+        };
+        let three = [candidate(1, "a", 4 * TIB, TIB), candidate(2, "b", 3 * TIB, 3 * TIB), candidate(3, "c", 0, 0)];
+        assert_eq!(placed(&three, 70, 1), BTreeMap::from([(1, 10), (2, 30), (3, 30)]));
+        // Some more or less is the same.
+        let equal = [candidate(1, "a", TIB, TIB / 2), candidate(2, "b", TIB, TIB / 2 + TIB / 40)];
+        assert_eq!(placed(&equal, 200, 1), BTreeMap::from([(1, 100), (2, 100)]));
+        let full = [candidate(1, "a", TIB, TIB), candidate(2, "b", TIB, TIB / 20)];
+        assert_eq!(placed(&full, 5, 1), BTreeMap::from([(1, 5)]));
+        assert_eq!(placed(&full, 5, 2), BTreeMap::from([(1, 5), (2, 5)]));
+        let nothing = [candidate(1, "a", TIB, 0), candidate(2, "b", TIB, 0)];
+        assert_eq!(placed(&nothing, 4, 1), BTreeMap::from([(1, 2), (2, 2)]));
+    }
+
+    #[test]
+    fn replicas_of_a_tablet_are_on_other_hosts_as_far_as_there_are_some() {
+        let hosts = BTreeMap::from([(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
+        // The other hosts are the worse choice otherwise: nearly full, or with much on them.
+        let mut all: Vec<Candidate<'_>> = hosts.iter().map(|(id, host)| candidate(*id, host, TIB, TIB)).collect();
+        (all[3].available_bytes, all[4].tablets) = (TIB / 20, 1_000);
+        let apart = |replicas: u32| {
+            let placement = Places::among(&all).place(60, replicas).unwrap();
+            let hosts = |tablet: &Vec<BackendId>| tablet.iter().map(|id| hosts[&id.0]).collect::<BTreeSet<_>>().len();
+            assert!(placement.iter().all(|tablet| tablet.iter().collect::<BTreeSet<_>>().len() == replicas as usize));
+            placement.iter().map(hosts).collect::<BTreeSet<_>>()
+        };
+        assert_eq!(apart(2), BTreeSet::from([2]));
+        assert_eq!(apart(3), BTreeSet::from([3]));
+        assert_eq!(apart(4), BTreeSet::from([3]), "there are no more hosts");
+        assert_eq!(apart(5), BTreeSet::from([3]));
+    }
+
+    #[test]
+    fn too_few_backends_are_named() {
+        let mut places = Places::new([(BackendId(1), 0)]);
+        assert_eq!(places.len(), 1);
+        let error = places.place(1, 2).unwrap_err();
+        assert!(error.message().ends_with("replication num is 2, available backend num is 1"), "{error}");
+        assert!(Places::new([]).is_empty());
+    }
+}

@@ -1,0 +1,360 @@
+//! PROPERTIES of tables: which keys are known, and what their values may be. Pure.
+//!
+//! `replication_num` acts. The other known keys describe storage or background work that Coffer decides by itself or does
+//! not do yet (`inert`); they are kept and shown, so that statements and backups of such tables go through unchanged. Any
+//! other key is refused by name.
+
+use crate::ignored_properties::{self, Shape};
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::limits;
+use coffer_fe_sql::ast::Properties;
+use coffer_table::{Model, Schema};
+
+/// Replicas per tablet.
+pub const REPLICATION_NUM: &str = "replication_num";
+/// The same in the form with tags.
+pub const REPLICATION_ALLOCATION: &str = "replication_allocation";
+/// The table was made with BUCKETS AUTO: its buckets are the default of that time.
+pub const AUTO_BUCKET: &str = "_auto_bucket";
+const DEFAULT_TAG: &str = "tag.location.default";
+/// The group of tables that share their placement.
+pub use coffer_fe_meta::catalog::table::COLOCATE_WITH;
+const DYNAMIC: &str = "dynamic_partition.";
+
+/// Only of UNIQUE KEY tables: rows with equal keys are made one as they are read either way.
+const MERGE_ON_WRITE: &str = "enable_unique_key_merge_on_write";
+/// Columns of the table.
+pub const BLOOM_FILTER_COLUMNS: &str = "bloom_filter_columns";
+
+/// Periods from now that a property may name; how many there can be at once is told by `max_dynamic_partition_num`.
+const FARTHEST: i64 = i32::MAX as i64;
+/// Of the dynamic partition properties, those that do nothing.
+const INERT_DYNAMIC: [&str; 3] =
+    ["dynamic_partition.hot_partition_num", "dynamic_partition.storage_medium", "dynamic_partition.storage_policy"];
+/// What a dynamic partition property may be.
+const DYNAMIC_KEYS: [(&str, Shape); 17] = [
+    ("buckets", Shape::Between(1, limits::MAX_BUCKETS as i64)),
+    ("create_history_partition", Shape::Bool),
+    ("enable", Shape::Bool),
+    ("end", Shape::Between(0, FARTHEST)),
+    ("history_partition_num", Shape::Between(-1, FARTHEST)),
+    ("hot_partition_num", Shape::Between(0, FARTHEST)),
+    ("prefix", Shape::Text),
+    ("replication_allocation", Shape::Text),
+    ("replication_num", Shape::Between(1, limits::MAX_REPLICAS as i64)),
+    ("reserved_history_periods", Shape::Text),
+    ("start", Shape::Between(-FARTHEST - 1, -1)),
+    ("start_day_of_month", Shape::Between(1, 28)),
+    ("start_day_of_week", Shape::Between(1, 7)),
+    ("storage_medium", Shape::Text),
+    ("storage_policy", Shape::Text),
+    ("time_unit", Shape::TimeUnit),
+    ("time_zone", Shape::Text),
+];
+
+/// Checked properties of CREATE TABLE.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableProperties {
+    /// As given; without one the caller decides.
+    pub replication_num: Option<u32>,
+    /// All others, to be kept.
+    pub kept: Properties,
+}
+
+/// Check the properties of CREATE TABLE.
+pub fn for_create(properties: &Properties) -> Result<TableProperties> {
+    let mut kept = properties.clone();
+    let number = kept.remove(REPLICATION_NUM).map(|value| replication_num(&value)).transpose()?;
+    let allocation = kept.remove(REPLICATION_ALLOCATION).map(|value| allocation(&value)).transpose()?;
+    if number.is_some() && allocation.is_some() {
+        return Err(Error::invalid(format!("only one of {REPLICATION_NUM} and {REPLICATION_ALLOCATION} may be given")));
+    }
+    check_kept(&kept)?;
+    in_order(&mut kept);
+    Ok(TableProperties { replication_num: number.or(allocation), kept })
+}
+
+/// A list of columns that is a set is shown in one order.
+fn in_order(properties: &mut Properties) {
+    if let Some(columns) = properties.get_mut(BLOOM_FILTER_COLUMNS) {
+        let mut names: Vec<&str> = columns.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+        names.sort_unstable();
+        *columns = names.join(", ");
+    }
+}
+
+/// Check what must fit the columns and the keys of the table.
+pub fn fit(kept: &Properties, schema: &Schema) -> Result<()> {
+    if kept.contains_key(MERGE_ON_WRITE) && schema.model != Model::Unique {
+        return Err(Error::invalid(format!("{MERGE_ON_WRITE} property only support unique key table")));
+    }
+    let Some(columns) = kept.get(BLOOM_FILTER_COLUMNS) else { return Ok(()) };
+    let mut seen = std::collections::BTreeSet::new();
+    for name in columns.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+        let Some(at) = schema.index_of(name) else {
+            return Err(Error::invalid(format!("Bloom filter column does not exist in table. invalid column: {name}")));
+        };
+        if !seen.insert(at) {
+            return Err(Error::invalid(format!("Reduplicated bloom filter column: {name}")));
+        }
+    }
+    Ok(())
+}
+
+/// What the client is told about properties and indexes that are kept and do nothing; `None` when there are none.
+pub fn without_effect(kept: &Properties, indexes: bool) -> Option<String> {
+    let idle = |key: &&str| ignored_properties::is_known(key) || INERT_DYNAMIC.contains(key);
+    let names: Vec<&str> = kept.keys().map(String::as_str).filter(idle).collect();
+    let properties = (!names.is_empty()).then(|| format!("properties {}", names.join(", ")));
+    let parts: Vec<String> = properties.into_iter().chain(indexes.then(|| "indexes".to_owned())).collect();
+    (!parts.is_empty()).then(|| format!("kept, and without effect here: {}", parts.join("; ")))
+}
+
+/// Check the properties of a database: replicas of tables that do not say, and whatever else its owner wants to keep there.
+pub fn for_database(properties: &Properties) -> Result<Option<u32>> {
+    if properties.len() > limits::MAX_PROPERTIES {
+        return Err(Error::limit(format!("a database has at most {} properties", limits::MAX_PROPERTIES)));
+    }
+    if let Some((key, _)) = properties.iter().find(|(key, value)| key.len().max(value.len()) > limits::MAX_TEXT_BYTES) {
+        let key: String = key.chars().take(40).collect();
+        return Err(Error::limit(format!("property {key} is too long")));
+    }
+    let given = |key: &str| properties.get(key).filter(|value| !value.is_empty());
+    let number = given(REPLICATION_NUM).map(|value| replication_num(value)).transpose()?;
+    let allocation = given(REPLICATION_ALLOCATION).map(|value| allocation(value)).transpose()?;
+    Ok(number.or(allocation))
+}
+
+/// Check the properties of one partition: replicas, and what is kept nowhere because it has no effect.
+pub fn for_partition(properties: &Properties) -> Result<Option<u32>> {
+    let checked = for_create(properties)?;
+    match checked.kept.keys().find(|key| key.starts_with(DYNAMIC) || key.as_str() == COLOCATE_WITH) {
+        Some(key) => Err(Error::invalid(format!("{key} is no property of a partition"))),
+        None => Ok(checked.replication_num),
+    }
+}
+
+/// The number that ALTER TABLE ... SET gives to the only partition of a table; it stands alone.
+pub fn replicas_to_set(properties: &Properties, table: &Table) -> Result<Option<u32>> {
+    let Some(key) = [REPLICATION_NUM, REPLICATION_ALLOCATION].into_iter().find(|key| properties.contains_key(*key))
+    else {
+        return Ok(None);
+    };
+    if properties.len() > 1 {
+        return Err(Error::not_supported(format!("{key} and other properties in one ALTER TABLE are not supported")));
+    }
+    if !table.partition_columns.is_empty() {
+        return Err(Error::invalid(format!(
+            "table '{}' has partitions: use MODIFY PARTITION (*) SET (\"{key}\" = ...) for those there are, and \
+             default.{key} for new ones",
+            table.name
+        )));
+    }
+    Ok(for_create(properties)?.replication_num)
+}
+
+/// Check the properties of ALTER TABLE ... SET. An empty value removes a key where that makes sense.
+pub fn for_alter(properties: &Properties) -> Result<()> {
+    if properties.is_empty() {
+        return Err(Error::invalid("ALTER TABLE SET needs at least one property"));
+    }
+    if properties.contains_key(MERGE_ON_WRITE) {
+        return Err(Error::invalid("Can not change UNIQUE KEY to Merge-On-Write mode"));
+    }
+    let mut properties = properties.clone();
+    if let Some(value) = properties.remove("default.replication_num") {
+        replication_num(&value)?;
+    }
+    if let Some(value) = properties.remove("default.replication_allocation") {
+        allocation(&value)?;
+    }
+    let properties = &properties;
+    if let Some((key, _)) = properties.iter().find(|(key, value)| value.is_empty() && key.as_str() != COLOCATE_WITH) {
+        return Err(Error::invalid(format!("the value of property {key} must not be empty")));
+    }
+    let set: Properties = properties.iter().filter(|(_, value)| !value.is_empty()).map(clone_pair).collect();
+    check_kept(&set)
+}
+
+/// What is stored for `default.replication_num` and its like: replicas of new partitions.
+pub fn stored(properties: &Properties) -> Result<Properties> {
+    let mut stored = properties.clone();
+    in_order(&mut stored);
+    if let Some(value) = stored.remove("default.replication_num") {
+        stored.insert(REPLICATION_NUM.to_owned(), replication_num(&value)?.to_string());
+    }
+    if let Some(value) = stored.remove("default.replication_allocation") {
+        stored.insert(REPLICATION_NUM.to_owned(), allocation(&value)?.to_string());
+    }
+    Ok(stored)
+}
+
+fn clone_pair((key, value): (&String, &String)) -> (String, String) {
+    (key.clone(), value.clone())
+}
+
+fn check_kept(properties: &Properties) -> Result<()> {
+    if properties.len() > limits::MAX_PROPERTIES {
+        return Err(Error::limit(format!("a table has at most {} properties", limits::MAX_PROPERTIES)));
+    }
+    for (key, value) in properties {
+        if value.len() > limits::MAX_TEXT_BYTES {
+            return Err(Error::limit(format!("the value of property {key} is too long")));
+        }
+        match key.strip_prefix(DYNAMIC) {
+            Some(dynamic) => check_dynamic(key, dynamic, value)?,
+            None if key == COLOCATE_WITH => {}
+            None => ignored_properties::check(key, value)?,
+        }
+    }
+    Ok(())
+}
+
+fn check_dynamic(key: &str, name: &str, value: &str) -> Result<()> {
+    let Some((_, shape)) = DYNAMIC_KEYS.iter().find(|(known, _)| *known == name) else {
+        return Err(Error::invalid(format!("Unknown properties: {{{key}={value}}}")));
+    };
+    shape.check(key, value)?;
+    if name == REPLICATION_ALLOCATION { allocation(value).map(|_| ()) } else { Ok(()) }
+}
+
+fn replication_num(value: &str) -> Result<u32> {
+    let number = value.trim().parse().ok().filter(|number| (1..=limits::MAX_REPLICAS).contains(number));
+    number.ok_or_else(|| {
+        Error::invalid(format!(
+            "Invalid replication number: '{value}' is not a number from 1 to {}",
+            limits::MAX_REPLICAS
+        ))
+    })
+}
+
+/// `tag.location.default: 3`.
+fn allocation(value: &str) -> Result<u32> {
+    let (tag, number) = value
+        .split_once(':')
+        .ok_or_else(|| Error::invalid(format!("Invalid replication allocation property: {value}")))?;
+    if tag.trim() != DEFAULT_TAG {
+        return Err(Error::not_supported(format!(
+            "replication_allocation with the tag '{}' is not supported",
+            tag.trim()
+        )));
+    }
+    replication_num(number)
+}
+
+/// A number of replicas in the form with tags, for SHOW.
+pub fn show_allocation(replicas: u32) -> String {
+    format!("{DEFAULT_TAG}: {replicas}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn properties(pairs: &[(&str, &str)]) -> Properties {
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn replicas_are_read_in_both_forms() {
+        let read = |pairs: &[(&str, &str)]| for_create(&properties(pairs)).map(|read| read.replication_num);
+        assert_eq!(read(&[]), Ok(None));
+        assert_eq!(read(&[("replication_num", "2")]), Ok(Some(2)));
+        assert_eq!(read(&[("replication_allocation", "tag.location.default: 3")]), Ok(Some(3)));
+        for (key, value, text) in [
+            ("replication_num", "0", "'0'"),
+            ("replication_num", "x", "'x'"),
+            ("replication_num", "17", "1 to 16"),
+            ("replication_allocation", "3", "Invalid replication allocation"),
+            ("replication_allocation", "tag.location.a: 3", "not supported"),
+        ] {
+            assert!(read(&[(key, value)]).unwrap_err().message().contains(text), "{value}");
+        }
+        assert!(read(&[("replication_num", "2"), ("replication_allocation", "tag.location.default: 2")]).is_err());
+        assert_eq!(show_allocation(2), "tag.location.default: 2");
+    }
+
+    #[test]
+    fn known_keys_are_kept_and_unknown_ones_refused() {
+        let given = properties(&[
+            ("storage_format", "V2"),
+            ("dynamic_partition.enable", "true"),
+            ("dynamic_partition.time_unit", "day"),
+            ("colocate_with", "g"),
+        ]);
+        assert_eq!(for_create(&given).unwrap().kept, given);
+        for key in ["storage_fromat", "dynamic_partition.x", "Replication_Num"] {
+            let error = for_create(&properties(&[(key, "1")])).unwrap_err();
+            assert_eq!(error.message(), format!("Unknown properties: {{{key}=1}}"));
+        }
+        for (key, value) in [
+            ("dynamic_partition.enable", "yes"),
+            ("dynamic_partition.end", "-1"),
+            ("dynamic_partition.start", "0"),
+            ("dynamic_partition.start", "-2147483649"),
+            ("dynamic_partition.end", "9223372036854775807"),
+            ("dynamic_partition.history_partition_num", "2147483648"),
+            ("dynamic_partition.buckets", "0"),
+            ("dynamic_partition.buckets", "10001"),
+            ("dynamic_partition.buckets", "4000000000"),
+            ("dynamic_partition.replication_num", "17"),
+            ("dynamic_partition.replication_allocation", "three"),
+            ("dynamic_partition.start_day_of_week", "8"),
+            ("dynamic_partition.time_unit", "MINUTE"),
+            ("dynamic_partition.prefix", ""),
+        ] {
+            assert!(for_create(&properties(&[(key, value)])).unwrap_err().message().contains(value), "{key}");
+        }
+        let long = "x".repeat(limits::MAX_TEXT_BYTES + 1);
+        assert!(for_create(&properties(&[("colocate_with", &long)])).is_err());
+    }
+
+    #[test]
+    fn alter_changes_what_has_no_effect_on_data() {
+        assert_eq!(for_alter(&properties(&[("dynamic_partition.enable", "false")])), Ok(()));
+        assert_eq!(for_alter(&properties(&[("colocate_with", "")])), Ok(()));
+        assert!(for_alter(&properties(&[("in_memory", "")])).unwrap_err().message().contains("in_memory"));
+        assert!(for_alter(&properties(&[])).is_err());
+        assert!(for_alter(&properties(&[("x", "1")])).is_err());
+    }
+
+    #[test]
+    fn some_must_fit_the_table() {
+        let schema = |model| Schema {
+            columns: ["k", "v"].map(|name| coffer_table::Column::new(name, coffer_table::ColumnType::Int)).to_vec(),
+            model,
+            past: coffer_table::Past::default(),
+        };
+        let fits =
+            |model, key, value| fit(&properties(&[(key, value)]), &schema(model)).map_err(|e| e.message().to_owned());
+        assert_eq!(fits(Model::Unique, MERGE_ON_WRITE, "true"), Ok(()));
+        for model in [Model::Duplicate, Model::Aggregate] {
+            let error = fits(model, MERGE_ON_WRITE, "false").unwrap_err();
+            assert_eq!(error, "enable_unique_key_merge_on_write property only support unique key table");
+        }
+        assert_eq!(fits(Model::Duplicate, BLOOM_FILTER_COLUMNS, "V, k"), Ok(()));
+        let error = fits(Model::Duplicate, BLOOM_FILTER_COLUMNS, "k,nocol").unwrap_err();
+        assert_eq!(error, "Bloom filter column does not exist in table. invalid column: nocol");
+        let error = fits(Model::Duplicate, BLOOM_FILTER_COLUMNS, "k,K").unwrap_err();
+        assert_eq!(error, "Reduplicated bloom filter column: K");
+        assert!(for_alter(&properties(&[(MERGE_ON_WRITE, "true")])).unwrap_err().message().contains("Can not change"));
+    }
+
+    #[test]
+    fn who_gives_what_does_nothing_is_told() {
+        let kept = properties(&[("storage_format", "V2"), ("compression", "zstd"), ("colocate_with", "g")]);
+        let told = without_effect(&kept, false).unwrap();
+        assert_eq!(told, "kept, and without effect here: properties compression, storage_format");
+        assert_eq!(without_effect(&kept, true), Some(format!("{told}; indexes")));
+        assert_eq!(without_effect(&properties(&[("dynamic_partition.enable", "true")]), false), None);
+        let hot = properties(&[("dynamic_partition.hot_partition_num", "2"), ("dynamic_partition.end", "3")]);
+        let told = "kept, and without effect here: properties dynamic_partition.hot_partition_num";
+        assert_eq!(without_effect(&hot, false).as_deref(), Some(told));
+    }
+
+    #[test]
+    fn the_lists_are_sorted() {
+        assert!(DYNAMIC_KEYS.is_sorted_by_key(|(key, _)| *key));
+    }
+}

@@ -1,0 +1,77 @@
+//! Every statement Coffer accepts, in one file per subject. Names are as written; nothing is resolved here.
+
+mod account;
+mod backup;
+mod clauses;
+mod cluster;
+mod database;
+mod dml;
+mod recycle_bin;
+mod repository;
+mod session;
+mod table;
+mod view;
+
+pub use account::{AccountStatement, GrantOn, Granted, GrantsOf};
+pub use backup::{Backup, BackupStatement, Cancel, DropSnapshot, Objects, Restore, TableRef};
+pub use clauses::{Properties, RowCondition, RowFilter, RowOperator};
+pub use cluster::{AlterSystem, ClusterStatement, NodeConfig};
+pub use database::DatabaseStatement;
+pub use dml::{Delete, Insert};
+pub use recycle_bin::{BinKind, Recover, RecycleBinStatement};
+pub use repository::{CreateRepository, RepositoryAccess, RepositoryStatement};
+pub use session::{SessionStatement, TableLock};
+pub use table::{
+    AddPartitions, BoundText, ColumnChange, CreateTable, Index, PartitionBy, PartitionDef, PartitionValues, Place,
+    StepUnit, TableChange, TableStatement,
+};
+pub use view::{CreateView, ViewStatement};
+
+pub use coffer_fe_meta::catalog::name::ObjectName;
+
+/// One statement. Each subject includes its SHOW statements.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Statement {
+    /// SELECT, WITH, VALUES, EXPLAIN: text for the query engine.
+    Query(String),
+    /// INSERT INTO table [(columns)] [WITH LABEL l] VALUES ... | SELECT ...
+    Insert(Box<Insert>),
+    /// DELETE FROM table [PARTITION p] WHERE conditions.
+    Delete(Box<Delete>),
+    /// Users, roles and privileges.
+    Account(AccountStatement),
+    /// Backups, restores and snapshots.
+    Backup(BackupStatement),
+    /// Nodes, their configuration and their replicas.
+    Cluster(ClusterStatement),
+    /// Databases.
+    Database(DatabaseStatement),
+    /// The recycle bin.
+    RecycleBin(RecycleBinStatement),
+    /// Backup repositories.
+    Repository(RepositoryStatement),
+    /// Sessions, connections and MySQL client compatibility.
+    Session(SessionStatement),
+    /// Tables, with their columns, indexes, partitions and tablets.
+    Table(TableStatement),
+    /// Views.
+    View(ViewStatement),
+}
+
+impl Statement {
+    /// Whether this is a SHOW statement: it returns rows and changes nothing. False for [`NodeConfig`], which can also set options.
+    pub fn is_show(&self) -> bool {
+        match self {
+            Self::Query(_) | Self::Insert(_) | Self::Delete(_) => false,
+            Self::Account(statement) => statement.is_show(),
+            Self::Backup(statement) => statement.is_show(),
+            Self::Cluster(statement) => statement.is_show(),
+            Self::Database(statement) => statement.is_show(),
+            Self::RecycleBin(statement) => statement.is_show(),
+            Self::Repository(statement) => statement.is_show(),
+            Self::Session(statement) => statement.is_show(),
+            Self::Table(statement) => statement.is_show(),
+            Self::View(statement) => statement.is_show(),
+        }
+    }
+}

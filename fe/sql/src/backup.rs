@@ -1,0 +1,227 @@
+//! BACKUP, RESTORE, and cancelling them.
+
+use crate::ast::{
+    Backup, BackupStatement, Cancel, DropSnapshot, ObjectName, Objects, Restore, RowOperator, Statement, TableRef,
+};
+use crate::cursor::Cursor;
+use crate::names;
+use coffer_fe_meta::error::{Error, Result};
+use sqlparser::tokenizer::Token;
+use std::collections::BTreeSet;
+
+/// `BACKUP [DATABASE db] SNAPSHOT [db.]label TO repo [{ON | EXCLUDE} (tables)] [PROPERTIES (...)]`.
+pub(super) fn backup(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    cursor.need("BACKUP")?;
+    refuse_scope(cursor, "BACKUP")?;
+    let database = if cursor.eat("DATABASE") { Some(cursor.name("a database name")?) } else { None };
+    let label = in_database(label(cursor)?, database)?;
+    cursor.need("TO")?;
+    let repository = cursor.name("a repository name")?;
+    let objects = objects(cursor)?;
+    if let Some(table) = refs(&objects).iter().find(|table| table.alias.is_some()) {
+        return Err(Error::invalid(format!("Can not set alias for table in Backup Command: {}", table.table)));
+    }
+    let properties = cursor.optional_properties()?;
+    Ok(Statement::Backup(BackupStatement::Backup(Backup { label, repository, objects, properties })))
+}
+
+/// `RESTORE SNAPSHOT [db.]label FROM repo [DATABASE db [AS other]] [{ON | EXCLUDE} (tables)] [PROPERTIES (...)]`.
+pub(super) fn restore(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    cursor.need("RESTORE")?;
+    refuse_scope(cursor, "RESTORE")?;
+    let mut label = label(cursor)?;
+    cursor.need("FROM")?;
+    let repository = cursor.name("a repository name")?;
+    let mut source = None;
+    if cursor.eat("DATABASE") {
+        let mut database = cursor.name("a database name")?;
+        if cursor.eat("AS") {
+            source = Some(std::mem::replace(&mut database, cursor.name("a database name")?));
+        }
+        label = in_database(label, Some(database))?;
+    }
+    let objects = objects(cursor)?;
+    check_aliases(&objects)?;
+    let properties = cursor.optional_properties()?;
+    Ok(Statement::Backup(BackupStatement::Restore(Restore { label, source, repository, objects, properties })))
+}
+
+/// A label whose database stands elsewhere in the statement.
+fn in_database(label: ObjectName, database: Option<String>) -> Result<ObjectName> {
+    match (&label.database, database) {
+        (Some(twice), Some(database)) => Err(Error::invalid(format!(
+            "the database is named twice: '{database}' behind DATABASE and '{twice}' before the label"
+        ))),
+        (None, Some(database)) => Ok(ObjectName { database: Some(database), name: label.name }),
+        (_, None) => Ok(label),
+    }
+}
+
+/// What other systems save besides databases.
+fn refuse_scope(cursor: &Cursor<'_>, statement: &str) -> Result<()> {
+    let scope = if cursor.is("ALL") { "EXTERNAL" } else { cursor.peek_word().unwrap_or_default() };
+    if ["EXTERNAL", "GLOBAL"].iter().any(|known| known.eq_ignore_ascii_case(scope)) {
+        let scope = scope.to_ascii_uppercase();
+        return Err(Error::not_supported(format!(
+            "{statement} {scope} is not supported: write {statement} SNAPSHOT [db.]label ..."
+        )));
+    }
+    Ok(())
+}
+
+/// `CANCEL {BACKUP | RESTORE} [{FROM | IN} db] [WHERE LABEL {= | LIKE} "x"]`.
+pub(super) fn cancel(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let kind = if cursor.eat_all(&["CANCEL", "BACKUP"]) {
+        BackupStatement::CancelBackup
+    } else if cursor.eat_all(&["CANCEL", "RESTORE"]) {
+        BackupStatement::CancelRestore
+    } else {
+        return Err(crate::known::refuse(cursor));
+    };
+    let database = cursor.optional_from("a database name")?;
+    let mut label = None;
+    if cursor.eat("WHERE") {
+        let place = cursor.expected("LABEL = \"label\" or LABEL LIKE \"pattern\"");
+        let condition = crate::rows::conditions(cursor)?.pop().filter(|condition| {
+            condition.column.eq_ignore_ascii_case("LABEL")
+                && matches!(condition.operator, RowOperator::Equal | RowOperator::Like)
+        });
+        label = Some(condition.ok_or(place)?);
+    }
+    Ok(Statement::Backup(kind(Cancel { database, label })))
+}
+
+/// `DROP SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`, behind DROP.
+pub(super) fn drop_snapshot(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let label = label(cursor)?;
+    if let Some(database) = label.database {
+        return Err(Error::invalid(format!(
+            "Cannot specify database name in DROP SNAPSHOT: {database}.{}. A label belongs to a repository",
+            label.name
+        )));
+    }
+    cursor.need_one_of(&["ON", "FROM"])?;
+    let repository = cursor.name("a repository name")?;
+    let mut timestamp = None;
+    if cursor.eat("WHERE") {
+        cursor.need("TIMESTAMP")?;
+        cursor.need_token(&Token::Eq)?;
+        timestamp = Some(cursor.string("a quoted timestamp")?);
+    }
+    Ok(Statement::Backup(BackupStatement::DropSnapshot(DropSnapshot { label: label.name, repository, timestamp })))
+}
+
+fn label(cursor: &mut Cursor<'_>) -> Result<ObjectName> {
+    cursor.need("SNAPSHOT")?;
+    let label = cursor.object_name("a label")?;
+    names::check_label(&label.name)?;
+    Ok(label)
+}
+
+fn objects(cursor: &mut Cursor<'_>) -> Result<Objects> {
+    let objects = if cursor.eat("ON") {
+        let (mut tables, mut views, mut other) = (false, false, false);
+        let named = cursor.parenthesised(|cursor| match all_of(cursor) {
+            Some(kind) => {
+                let flag = match kind {
+                    "TABLE" => &mut tables,
+                    "VIEW" => &mut views,
+                    _ => &mut other,
+                };
+                *flag = true;
+                Ok(None)
+            }
+            None => table(cursor).map(Some),
+        })?;
+        let named = named.into_iter().flatten().collect();
+        if tables || views || other { Objects::OnKinds { tables, views, named } } else { Objects::On(named) }
+    } else if cursor.eat("EXCLUDE") {
+        Objects::Exclude(cursor.parenthesised(table)?)
+    } else {
+        Objects::All
+    };
+    let mut seen = BTreeSet::new();
+    for table in refs(&objects) {
+        if !seen.insert(&table.table) {
+            return Err(Error::invalid(format!("Duplicated table: {}", table.table)));
+        }
+    }
+    Ok(objects)
+}
+
+/// `ALL {TABLE | VIEW | MATERIALIZED VIEW | FUNCTION}[S]`. There are no materialized views and no functions, so that all of
+/// them are none.
+fn all_of(cursor: &mut Cursor<'_>) -> Option<&'static str> {
+    let kinds: [(&[&str], &str); 8] = [
+        (&["ALL", "TABLES"], "TABLE"),
+        (&["ALL", "TABLE"], "TABLE"),
+        (&["ALL", "VIEWS"], "VIEW"),
+        (&["ALL", "VIEW"], "VIEW"),
+        (&["ALL", "MATERIALIZED", "VIEWS"], "MATERIALIZED VIEW"),
+        (&["ALL", "MATERIALIZED", "VIEW"], "MATERIALIZED VIEW"),
+        (&["ALL", "FUNCTIONS"], "FUNCTION"),
+        (&["ALL", "FUNCTION"], "FUNCTION"),
+    ];
+    kinds.into_iter().find(|(words, _)| cursor.eat_all(words)).map(|(_, kind)| kind)
+}
+
+fn refs(objects: &Objects) -> &[TableRef] {
+    match objects {
+        Objects::All => &[],
+        Objects::On(tables) | Objects::Exclude(tables) | Objects::OnKinds { named: tables, .. } => tables,
+    }
+}
+
+/// `[TABLE | VIEW] table [PARTITION (p [, ...])] [AS alias]`.
+fn table(cursor: &mut Cursor<'_>) -> Result<TableRef> {
+    let behind = |cursor: &Cursor<'_>| matches!(cursor.nth(1), Token::Word(_));
+    if cursor.is_one_of(&["TABLE", "TABLES", "VIEW", "VIEWS"]) && behind(cursor) && !cursor.is_nth(1, "PARTITION") {
+        cursor.skip();
+    } else if cursor.is_one_of(&["FUNCTION", "FUNCTIONS", "MATERIALIZED"]) && behind(cursor) {
+        let word = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
+        return Err(Error::not_supported(format!("{word} in BACKUP and RESTORE is not supported: there are none")));
+    }
+    let name = cursor.object_name("a table name")?;
+    if let Some(database) = name.database {
+        return Err(Error::invalid(format!(
+            "Cannot specify database name on backup objects: {database}.{}. Specify database name before label",
+            name.name
+        )));
+    }
+    if cursor.is("TEMPORARY") {
+        return Err(Error::not_supported("temporary partitions in BACKUP and RESTORE are not supported"));
+    }
+    let mut partitions = Vec::new();
+    if cursor.is_one_of(&["PARTITION", "PARTITIONS"]) {
+        cursor.skip();
+        let listed = *cursor.peek() == Token::LParen;
+        partitions = if listed { cursor.names("a partition name")? } else { vec![cursor.name("a partition name")?] };
+    }
+    let mut seen = BTreeSet::new();
+    for partition in &partitions {
+        if !seen.insert(partition.to_ascii_lowercase()) {
+            return Err(Error::invalid(format!("Duplicated partition: {partition} of table {}", name.name)));
+        }
+    }
+    let alias = if cursor.eat("AS") { Some(cursor.name("an alias")?) } else { None };
+    Ok(TableRef { table: name.name, partitions, alias })
+}
+
+fn check_aliases(objects: &Objects) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    for table in refs(objects) {
+        let Some(alias) = &table.alias else { continue };
+        if matches!(objects, Objects::Exclude(_)) {
+            return Err(Error::invalid("The table alias in exclude clause does not make sense"));
+        }
+        names::check_table(alias)?;
+        if !seen.insert(alias) {
+            return Err(Error::invalid(format!("Duplicated alias name: {alias}")));
+        }
+    }
+    let clash = refs(objects).iter().find(|table| table.alias.is_none() && seen.contains(&table.table));
+    match clash {
+        Some(table) => Err(Error::invalid(format!("Duplicated alias name: {}", table.table))),
+        None => Ok(()),
+    }
+}

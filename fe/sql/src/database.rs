@@ -1,0 +1,52 @@
+//! CREATE, ALTER and DROP DATABASE.
+
+use crate::ast::{DatabaseStatement, Statement};
+use crate::cursor::Cursor;
+use crate::names;
+use coffer_fe_meta::error::Result;
+use sqlparser::tokenizer::Token;
+
+/// Behind CREATE DATABASE. The character set MySQL's tools like to name is read and without effect: all text is UTF-8.
+pub(super) fn create(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let if_not_exists = cursor.if_not_exists();
+    let name = cursor.name("a database name")?;
+    names::check_database(&name)?;
+    loop {
+        cursor.eat("DEFAULT");
+        if !(cursor.eat_all(&["CHARACTER", "SET"]) || cursor.eat_one_of(&["CHARSET", "COLLATE"])) {
+            break;
+        }
+        cursor.eat_token(&Token::Eq);
+        cursor.value("a character set")?;
+    }
+    Ok(Statement::Database(DatabaseStatement::CreateDatabase {
+        name,
+        if_not_exists,
+        properties: cursor.optional_properties()?,
+    }))
+}
+
+/// Behind DROP DATABASE.
+pub(super) fn drop(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let if_exists = cursor.if_exists();
+    let name = cursor.name("a database name")?;
+    Ok(Statement::Database(DatabaseStatement::DropDatabase { name, if_exists, force: cursor.eat("FORCE") }))
+}
+
+/// `ALTER DATABASE name RENAME other`.
+pub(super) fn rename(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    cursor.eat_all(&["ALTER", "DATABASE"]);
+    let name = cursor.name("a database name")?;
+    cursor.need("RENAME")?;
+    let to = cursor.name("a database name")?;
+    names::check_database(&to)?;
+    Ok(Statement::Database(DatabaseStatement::RenameDatabase { name, to }))
+}
+
+/// `ALTER DATABASE name SET PROPERTIES (...)`.
+pub(super) fn set_properties(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    cursor.eat_all(&["ALTER", "DATABASE"]);
+    let name = cursor.name("a database name")?;
+    cursor.need("SET")?;
+    Ok(Statement::Database(DatabaseStatement::SetDatabase { name, properties: cursor.optional_properties()? }))
+}

@@ -1,0 +1,359 @@
+//! What a query may cost to read, counted before it is read.
+//!
+//! `a + b + c` and `x UNION y UNION z` become trees as deep as they are long, and trees are taken apart by recursion; so
+//! the operators of a chain and of all chains around it are bounded together. Lists (IN, VALUES, arguments) are no chains.
+//! Nesting is bounded, and closer still
+//! where sqlparser reads what is inside twice when it finds an error there (CASE, CAST and their like, parentheses in
+//! FROM): each such level doubles the time of refusing the statement.
+
+use coffer_fe_meta::error::{Error, Result};
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
+
+/// Operators and parentheses from the top of a statement to its deepest operand.
+const MAX_DEPTH: usize = 1_200;
+/// UNION, EXCEPT, INTERSECT and JOIN of one statement.
+const MAX_JOINED: usize = 200;
+/// Parentheses and brackets within each other; sqlparser's own limit.
+const MAX_NESTING: usize = 50;
+/// Parentheses around tables within each other: they take much stack.
+const MAX_TABLE_NESTING: usize = 16;
+/// ARRAY<, MAP<, STRUCT< of one statement: sqlparser bounds none of them.
+const MAX_NESTED_TYPES: usize = 32;
+/// Tokens times two to the power of the levels that are read twice: a fraction of a second.
+const MAX_WORK: usize = 1 << 22;
+/// Tokens that the parser copies: it clones the left operand of DIV, MOD, `||` and `&&`.
+const MAX_COPIED: usize = 1 << 23;
+
+const WORD_OPERATORS: &[&str] = &[
+    "AND", "OR", "XOR", "NOT", "LIKE", "RLIKE", "REGEXP", "DIV", "MOD", "IS", "BETWEEN", "COLLATE", "IN", "ILIKE",
+    "SIMILAR", "AT", "OVERLAPS", "MEMBER", "NOTNULL", "MATCH", "GLOB",
+];
+/// Other words that an operand follows.
+const BEFORE_OPERAND: &[&str] =
+    &["BINARY", "DISTINCT", "ESCAPE", "FROM", "INTERVAL", "PRIOR", "TO", "ZONE", "CONNECT_BY_ROOT"];
+/// Words that wrap what precedes them when a parenthesis follows.
+const WRAPPING: &[&str] = &["PIVOT", "UNPIVOT", "NULLS", "MATCH_RECOGNIZE", "OPERATOR"];
+const JOINING: [&str; 5] = ["UNION", "EXCEPT", "INTERSECT", "MINUS", "JOIN"];
+const CLAUSES: [&str; 9] = ["SELECT", "FROM", "WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "ON", "WHEN"];
+const TYPES_WITH_PARTS: [&str; 4] = ["ARRAY", "MAP", "STRUCT", "NESTED"];
+/// Keywords with a parenthesis behind them that is read once.
+const READ_ONCE: [&str; 30] = [
+    "ALL", "AND", "ANY", "AS", "AVG", "BY", "COALESCE", "COUNT", "ELSE", "EXISTS", "HAVING", "IF", "IN", "LEFT",
+    "LIKE", "MAX", "MIN", "NULLIF", "ON", "OR", "OVER", "REPLACE", "RIGHT", "SELECT", "SETS", "SUM", "THEN", "VALUES",
+    "WHEN", "WHERE",
+];
+
+/// Refuse what would cost too much.
+pub(super) fn check(tokens: &[TokenWithSpan]) -> Result<()> {
+    let mut scan = Scan { frames: vec![Frame::default()], ..Scan::default() };
+    let mut before = &Token::EOF;
+    for token in tokens {
+        scan.step(before, &token.token)?;
+        before = &token.token;
+        scan.position += 1;
+    }
+    while scan.frames.len() > 1 {
+        scan.close()?;
+    }
+    let work = u32::try_from(scan.most_twice).ok().and_then(|levels| 1_usize.checked_shl(levels.min(40)));
+    if work.and_then(|work| work.checked_mul(tokens.len())).is_none_or(|work| work > MAX_WORK) {
+        return Err(Error::limit(
+            "CASE, CAST or the like are nested too deeply for a statement of this length (parser work limit); nest them less",
+        ));
+    }
+    Ok(())
+}
+
+/// What is open at one place: a parenthesis or a CASE; the outermost is the statement.
+#[derive(Default)]
+struct Frame {
+    case: bool,
+    table: bool,
+    /// Levels that are read twice and end with this.
+    twice: usize,
+    /// Operators since the last comma or clause.
+    chain: usize,
+    /// The position of that comma or clause.
+    start: usize,
+    /// Depth of the deepest frame that was closed since then.
+    inner: usize,
+    /// Depth of the deepest chain so far, with the frames inside it.
+    depth: usize,
+    /// Set after `STRUCT<a INT, b INT>` or `OPERATOR(+)`, where a comma or keyword need not end the chain.
+    unbroken: bool,
+    /// INTERVAL without a number yet; each is read twice as well.
+    intervals: usize,
+}
+
+#[derive(Default)]
+struct Scan {
+    /// Tokens read.
+    position: usize,
+    copied: usize,
+    frames: Vec<Frame>,
+    joined: usize,
+    types: usize,
+    twice: usize,
+    most_twice: usize,
+}
+
+impl Scan {
+    fn step(&mut self, before: &Token, token: &Token) -> Result<()> {
+        if matches!(token, Token::StringConcat | Token::Overlap) || is_one_of(token, &["DIV", "MOD"]) {
+            self.copied += (self.position - self.top().start) << self.twice.min(24);
+            limit("tokens in left operands of DIV, MOD, || and &&", self.copied, MAX_COPIED)?;
+        }
+        match token {
+            Token::LParen | Token::LBracket | Token::LBrace => self.open(before, token),
+            Token::RParen | Token::RBracket | Token::RBrace => {
+                while self.top().case {
+                    self.close()?;
+                }
+                self.close()
+            }
+            Token::Comma => {
+                self.end_intervals();
+                self.end_chain();
+                Ok(())
+            }
+            Token::Word(word) if word.quote_style.is_none() => self.word(before, word),
+            Token::Number(..) | Token::SingleQuotedString(_) | Token::DoubleQuotedString(_) => {
+                self.end_intervals();
+                Ok(())
+            }
+            Token::Word(_) | Token::Period => Ok(()),
+            Token::Lt if is_one_of(before, &TYPES_WITH_PARTS) => {
+                self.types += 1;
+                self.top().unbroken = true;
+                limit("nested types", self.types, MAX_NESTED_TYPES)?;
+                self.operator()
+            }
+            _ => self.operator(),
+        }
+    }
+
+    fn word(&mut self, before: &Token, word: &Word) -> Result<()> {
+        let is = |words: &[&str]| words.iter().any(|other| other.eq_ignore_ascii_case(&word.value));
+        // Where an operand is due, the parser reads any keyword as a column name, and the chain goes on.
+        if is(&CLAUSES) && !expects_operand(before) {
+            self.end_chain();
+        } else if is(WORD_OPERATORS) {
+            self.operator()?;
+        } else if is(&JOINING) {
+            self.joined += 1;
+            limit("UNION or JOIN", self.joined, MAX_JOINED)?;
+        } else if is(&["CASE"]) && *before != Token::Period {
+            self.push(Frame { case: true, twice: 1, ..Frame::default() });
+            limit("CASE within each other", self.frames.iter().filter(|frame| frame.case).count(), MAX_NESTING)?;
+        } else if is(&["END"]) && !expects_operand(before) && self.top().case {
+            self.close()?;
+        } else if is(&["INTERVAL"]) {
+            self.top().intervals += 1;
+            self.grow_twice(1);
+        }
+        Ok(())
+    }
+
+    fn open(&mut self, before: &Token, token: &Token) -> Result<()> {
+        if *token == Token::LBracket {
+            self.operator()?;
+        } else if is_one_of(before, WRAPPING) {
+            self.top().unbroken = true;
+            self.operator()?;
+        }
+        let table = *token == Token::LParen
+            && (is_one_of(before, &["FROM", "JOIN", "LATERAL"]) || (*before == Token::LParen && self.top().table));
+        let keyword = match before {
+            Token::Word(word) => word.quote_style.is_none() && word.keyword != Keyword::NoKeyword,
+            _ => false,
+        };
+        let twice = match () {
+            () if table => 1,
+            // Tried as `position(a IN b)`, as a function, as a name.
+            () if is_one_of(before, &["POSITION"]) => 2,
+            () if keyword && !is_one_of(before, &READ_ONCE) => 1,
+            () => 0,
+        };
+        self.push(Frame { table, twice, ..Frame::default() });
+        limit(
+            "parentheses within each other",
+            self.frames.iter().filter(|frame| !frame.case).count() - 1,
+            MAX_NESTING,
+        )?;
+        let tables = self.frames.iter().filter(|frame| frame.table).count();
+        limit("parentheses around tables within each other", tables, MAX_TABLE_NESTING)
+    }
+
+    fn push(&mut self, frame: Frame) {
+        self.grow_twice(frame.twice);
+        self.frames.push(Frame { start: self.position, ..frame });
+    }
+
+    fn grow_twice(&mut self, by: usize) {
+        self.twice += by;
+        self.most_twice = self.most_twice.max(self.twice);
+    }
+
+    /// The innermost frame. The outermost one is never taken away.
+    fn top(&mut self) -> &mut Frame {
+        let last = self.frames.len() - 1;
+        &mut self.frames[last]
+    }
+
+    fn close(&mut self) -> Result<()> {
+        self.end_intervals();
+        if self.frames.len() > 1 {
+            self.twice -= self.top().twice;
+            let depth = self.top().depth + 1;
+            self.frames.pop();
+            self.top().inner = self.top().inner.max(depth);
+        }
+        self.measure()
+    }
+
+    fn end_chain(&mut self) {
+        let position = self.position;
+        let frame = self.top();
+        if !frame.unbroken {
+            (frame.chain, frame.inner, frame.start) = (0, 0, position);
+        }
+    }
+
+    fn end_intervals(&mut self) {
+        let ended = std::mem::take(&mut self.top().intervals);
+        self.twice -= ended;
+    }
+
+    fn operator(&mut self) -> Result<()> {
+        self.top().chain += 1;
+        self.measure()
+    }
+
+    fn measure(&mut self) -> Result<()> {
+        let frame = self.top();
+        frame.depth = frame.depth.max(frame.chain + frame.inner);
+        if frame.depth > MAX_DEPTH {
+            return Err(Error::limit(format!(
+                "the statement exceeds the expression depth limit of {MAX_DEPTH} operators in a row or within each other; \
+                 split the expression, or use IN for a list of values"
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn expects_operand(before: &Token) -> bool {
+    match before {
+        Token::Word(_) => is_one_of(before, WORD_OPERATORS) || is_one_of(before, BEFORE_OPERAND),
+        Token::Number(..)
+        | Token::SingleQuotedString(_)
+        | Token::DoubleQuotedString(_)
+        | Token::NationalStringLiteral(_)
+        | Token::HexStringLiteral(_)
+        | Token::RParen
+        | Token::RBracket
+        | Token::RBrace => false,
+        _ => true,
+    }
+}
+
+fn is_one_of(token: &Token, words: &[&str]) -> bool {
+    match token {
+        Token::Word(word) => {
+            word.quote_style.is_none() && words.iter().any(|other| other.eq_ignore_ascii_case(&word.value))
+        }
+        _ => false,
+    }
+}
+
+fn limit(what: &str, found: usize, most: usize) -> Result<()> {
+    if found > most {
+        Err(Error::limit(format!("the statement exceeds a limit: more than {most} {what}; simplify it")))
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::grammar::Grammar;
+    use crate::{check_cost, parse};
+    use sqlparser::ast::{Expr, Visit, Visitor};
+    use sqlparser::parser::Parser;
+    use std::ops::ControlFlow;
+
+    #[test]
+    fn depth_adds_up_across_levels_in_every_statement() {
+        for level in ["(?)", "abs(?)", "CAST(? AS INT)", "CASE WHEN a THEN ? END", "(SELECT ? FROM t)", "if(a, ?, 2)"] {
+            let nested =
+                |levels| (0..levels).fold("1".to_owned(), |inner, _| level.replace('?', &(inner + &"+1".repeat(500))));
+            for statement in ["SELECT ?", "EXPLAIN SELECT ?", "INSERT INTO t VALUES (?)", "CREATE VIEW v AS SELECT ?"] {
+                assert!(parse(&statement.replace('?', &nested(2))).is_ok(), "{statement} {level}");
+                let error = parse(&statement.replace('?', &nested(3))).unwrap_err();
+                assert!(error.message().contains("expression depth limit"), "{statement} {level}: {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn statements_that_bypass_the_query_engine_are_bounded_too() {
+        for start in ["SET @x =", "DELETE FROM t WHERE", "SHOW PARTITIONS FROM t WHERE"] {
+            let conditions = |count| parse(&format!("{start} a = 1{}", " AND a = 1".repeat(count)));
+            assert!(conditions(300).is_ok(), "{start}");
+            assert!(conditions(700).unwrap_err().message().contains("expression depth limit"), "{start}");
+        }
+    }
+
+    #[test]
+    fn wide_statements_are_not_deep() {
+        for sql in [
+            format!("SELECT CASE {} END", "WHEN a = 1 THEN name ".repeat(3_000)),
+            format!("SELECT 1 WHERE a{}", " OR (a = 1 AND b = 2)".repeat(990)),
+            format!("SELECT 1 WHERE a IN (0{})", ", -1".repeat(10_000)),
+            format!("SELECT 1{}", format!(" UNION ALL SELECT * FROM t WHERE a{}", " + 1".repeat(50)).repeat(200)),
+        ] {
+            assert_eq!(check_cost(&sql), Ok(()), "{}", &sql[..40]);
+        }
+    }
+
+    #[test]
+    fn copies_of_a_large_left_operand_are_bounded() {
+        let error = check_cost(&format!("SELECT f(1{}){}", ",1".repeat(20_000), " DIV 1".repeat(900))).unwrap_err();
+        assert!(error.message().contains("left operands"), "{error}");
+    }
+
+    /// Breaks at an expression that is nested in so many others.
+    struct Deeper(usize);
+
+    impl Visitor for Deeper {
+        type Break = ();
+
+        fn pre_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
+            self.0 -= 1;
+            if self.0 == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        }
+
+        fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<()> {
+            self.0 += 1;
+            ControlFlow::Continue(())
+        }
+    }
+
+    /// The parser is the reference, so that an operator that a new version of it adds is noticed.
+    #[test]
+    fn every_chain_that_the_parser_nests_is_bounded() {
+        let forms = [" ?", " ? a", " ? (1)", " ? limit", " + ? limit", " ? TO limit", " ? OF (a)", " ?(+) limit"];
+        let links = sqlparser::keywords::ALL_KEYWORDS.iter().flat_map(|word| forms.map(|form| form.replace('?', word)));
+        let others = [" + t.limit", " IS DISTINCT FROM a", " AT TIME ZONE limit", "::INT", " + t.case + 1 + t.end"];
+        let nests = |link: &String| {
+            let parsed = Parser::parse_sql(&Grammar, &format!("SELECT a{}", link.repeat(6)));
+            parsed.is_ok_and(|parsed| parsed.visit(&mut Deeper(6)).is_break())
+        };
+        let mut chains: Vec<String> = links.chain(others.map(str::to_owned)).filter(nests).collect();
+        assert!(chains.len() > 30, "{chains:?}");
+        chains.retain(|link| check_cost(&format!("SELECT a{}", link.repeat(MAX_DEPTH + 1))).is_ok());
+        assert!(chains.is_empty(), "{chains:?}");
+    }
+}

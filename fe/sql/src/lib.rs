@@ -1,0 +1,203 @@
+//! SQL text to [`ast::Statement`]: a front parser for the statements operators know, on top of sqlparser's tokenizer,
+//! falling through to sqlparser for queries.
+//!
+//! One file per family of statements. Each takes a [`cursor::Cursor`] that stands behind the words which chose it and
+//! leaves it behind what it read; what is left over then is a syntax error. Nothing here looks at the catalog: names
+//! are as written, checked for their form only where something is created.
+//!
+//! Errors are of three sorts: a syntax error (number 1064) that quotes the place, a rule of the grammar that is broken
+//! (the texts operators know), and a statement that is known but not done (`not supported`).
+
+mod account;
+mod admin;
+mod alter_table;
+#[allow(missing_docs, reason = "field names say what the grammar in the variant's comment shows")]
+pub mod ast;
+mod backup;
+mod cluster;
+mod create_table;
+mod cursor;
+mod database;
+mod delete;
+mod depth;
+pub mod grammar;
+mod insert;
+mod known;
+pub mod mask;
+pub mod names;
+mod query;
+mod recycle_bin;
+mod repository;
+mod rows;
+mod session;
+mod show;
+mod show_empty;
+mod table;
+mod types;
+mod view;
+pub mod view_text;
+
+/// Another path to the types of [`ast`], kept for compatibility.
+pub use ast as define_ast;
+
+use ast::Statement;
+use coffer_fe_meta::error::{Error, Result, number, syntax};
+use cursor::Cursor;
+use sqlparser::tokenizer::{Token, Tokenizer};
+
+/// Longest statement other than INSERT, bytes: each of its tokens takes a hundred.
+const MAX_STATEMENT_BYTES: usize = 1024 * 1024;
+
+/// Read exactly one statement; a `;` behind it is fine.
+pub fn parse(sql: &str) -> Result<Statement> {
+    let sql = coffer_mysql::hints::expand(sql);
+    let statement = match coffer_mysql::split::statements(&sql)[..] {
+        [] => return Err(Error::invalid("Query was empty").numbered(number::EMPTY_QUERY)),
+        [statement] => statement,
+        [_, second, ..] => {
+            let near = cursor::excerpt(second);
+            return Err(syntax(format!("You have an error in your SQL syntax near '{near}': expected one statement")));
+        }
+    };
+    let mut cursor = Cursor::new(statement)?;
+    let statement = dispatch(&mut cursor)?;
+    cursor.end()?;
+    Ok(statement)
+}
+
+/// Read the definition of an index as it is written in CREATE TABLE.
+pub fn index(definition: &str) -> Result<ast::Index> {
+    let mut cursor = Cursor::new(definition)?;
+    let index = create_table::index(&mut cursor)?;
+    cursor.end().map(|()| index)
+}
+
+/// Whether a statement is a query, by its first word alone: nothing else comes of it than its answer.
+pub fn reads_only(sql: &str) -> bool {
+    starts_with(sql, &["SELECT", "WITH", "VALUES"])
+}
+
+/// Whether a statement is stopped when its client disconnects: it may run for long, and stopping it leaves nothing behind.
+pub fn stops_with_client(sql: &str) -> bool {
+    let sql = coffer_mysql::hints::expand(sql);
+    reads_only(&sql) || starts_with(&sql, &["EXPLAIN", "DESC", "DESCRIBE", "INSERT"])
+}
+
+/// Refuse a query that is too long or too deep to parse safely. For the rows of a long INSERT, which [`parse`] skips.
+pub fn check_cost(sql: &str) -> Result<()> {
+    if coffer_mysql::split::unquoted_len(sql) > MAX_STATEMENT_BYTES {
+        return Err(Error::limit(format!(
+            "a row or query of the INSERT exceeds the limit of {MAX_STATEMENT_BYTES} bytes outside of strings; only a plain \
+             list of rows, VALUES (...), (...), may be longer"
+        )));
+    }
+    let tokens = Tokenizer::new(&grammar::Grammar, sql).tokenize_with_location();
+    let mut tokens =
+        tokens.map_err(|error| syntax(format!("You have an error in your SQL syntax: {}", error.message)))?;
+    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    depth::check(&tokens)
+}
+
+fn starts_with(sql: &str, words: &[&str]) -> bool {
+    let mut rest = sql;
+    loop {
+        rest = rest.trim_start_matches(|letter: char| letter.is_whitespace() || letter == '(');
+        let comment = if rest.starts_with("/*") {
+            rest.split_once("*/")
+        } else if rest.starts_with("-- ") || rest.starts_with('#') {
+            rest.split_once('\n')
+        } else {
+            break;
+        };
+        let Some((_, behind)) = comment else { return false };
+        rest = behind;
+    }
+    let word: String = rest.chars().take_while(char::is_ascii_alphabetic).collect();
+    words.iter().any(|other| word.eq_ignore_ascii_case(other))
+}
+
+/// Choose the family by the first word.
+fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    if query::is_query(cursor) {
+        return query::parse(cursor);
+    }
+    let first = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
+    if matches!(first.as_str(), "SET" | "DELETE" | "SHOW") {
+        cursor.check_cost()?;
+    }
+    match first.as_str() {
+        "SHOW" => show::parse(cursor),
+        "EXPLAIN" | "DESC" | "DESCRIBE" => query::explain(cursor),
+        "INSERT" => insert::parse(cursor),
+        "DELETE" => delete::parse(cursor),
+        "CREATE" | "DROP" | "TRUNCATE" | "ALTER" | "BUILD" => definition(cursor),
+        "RECOVER" => recycle_bin::recover(cursor),
+        "GRANT" => account::grant(cursor),
+        "REVOKE" => account::revoke(cursor),
+        "ADMIN" => admin::parse(cursor),
+        "HELP" => admin::help(cursor),
+        "BACKUP" => backup::backup(cursor),
+        "RESTORE" => backup::restore(cursor),
+        "CANCEL" if cursor.eat_all(&["CANCEL", "DECOMMISSION", "BACKEND"]) => cluster::cancel_decommission(cursor),
+        "CANCEL" => backup::cancel(cursor),
+        "USE" | "SET" | "BEGIN" | "START" | "COMMIT" | "ROLLBACK" | "SAVEPOINT" | "SYNC" | "KILL" => {
+            session::parse(cursor)
+        }
+        "LOCK" | "UNLOCK" if cursor.is_nth(1, "TABLES") || cursor.is_nth(1, "TABLE") => session::parse(cursor),
+        "RELEASE" if cursor.is_nth(1, "SAVEPOINT") => session::parse(cursor),
+        _ => Err(known::refuse(cursor)),
+    }
+}
+
+/// CREATE, DROP, TRUNCATE, ALTER: the second word chooses.
+fn definition(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    if cursor.eat_all(&["CREATE", "TABLE"]) {
+        create_table::parse(cursor)
+    } else if cursor.eat_all(&["CREATE", "DATABASE"]) || cursor.eat_all(&["CREATE", "SCHEMA"]) {
+        database::create(cursor)
+    } else if cursor.eat_all(&["DROP", "DATABASE"]) || cursor.eat_all(&["DROP", "SCHEMA"]) {
+        database::drop(cursor)
+    } else if cursor.eat_all(&["DROP", "TABLE"]) {
+        table::drop_table(cursor)
+    } else if cursor.is("DROP") && cursor.is_nth(1, "SNAPSHOT") {
+        cursor.skip();
+        backup::drop_snapshot(cursor)
+    } else if cursor.eat("TRUNCATE") {
+        table::truncate(cursor)
+    } else if cursor.eat_all(&["ALTER", "SYSTEM"]) {
+        cluster::alter_system(cursor)
+    } else if cursor.eat_all(&["CREATE", "REPOSITORY"]) {
+        repository::create(cursor, false)
+    } else if cursor.eat_all(&["CREATE", "READ", "ONLY", "REPOSITORY"]) {
+        repository::create(cursor, true)
+    } else if cursor.eat_all(&["ALTER", "REPOSITORY"]) {
+        repository::alter(cursor)
+    } else if cursor.eat_all(&["DROP", "REPOSITORY"]) {
+        repository::drop(cursor)
+    } else if let Some(statement) = account::definition(cursor)? {
+        Ok(statement)
+    } else if let Some(statement) = alter_table::index_statement(cursor)? {
+        Ok(statement)
+    } else if cursor.eat_all(&["ALTER", "TABLE"]) {
+        alter_table::parse(cursor)
+    } else if cursor.eat_all(&["CREATE", "VIEW"]) {
+        view::create(cursor, false, false)
+    } else if cursor.eat_all(&["CREATE", "OR", "REPLACE", "VIEW"]) {
+        view::create(cursor, false, true)
+    } else if cursor.eat_all(&["ALTER", "VIEW"]) {
+        view::create(cursor, true, true)
+    } else if cursor.eat_all(&["DROP", "VIEW"]) {
+        view::drop(cursor)
+    } else if cursor.eat_all(&["DROP", "CATALOG", "RECYCLE", "BIN"]) {
+        recycle_bin::erase(cursor)
+    } else if cursor.is("ALTER") && cursor.is_nth(1, "DATABASE") && cursor.is_nth(3, "RENAME") {
+        database::rename(cursor)
+    } else if cursor.is("ALTER") && cursor.is_nth(1, "DATABASE") && cursor.is_nth(4, "PROPERTIES") {
+        database::set_properties(cursor)
+    } else {
+        Err(known::refuse(cursor))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,38 @@
+//! DROP TABLE and TRUNCATE TABLE.
+
+use crate::ast::{Statement, TableStatement};
+use crate::cursor::Cursor;
+use coffer_fe_meta::error::{Error, Result};
+use sqlparser::tokenizer::Token;
+
+/// Behind DROP TABLE.
+pub(super) fn drop_table(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let if_exists = cursor.if_exists();
+    let table = cursor.object_name("a table name")?;
+    if *cursor.peek() == Token::Comma {
+        return Err(Error::not_supported("several tables in one DROP TABLE are not supported: drop them one by one"));
+    }
+    Ok(Statement::Table(TableStatement::DropTable { table, if_exists, force: cursor.eat("FORCE") }))
+}
+
+/// Behind TRUNCATE.
+pub(super) fn truncate(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    cursor.eat("TABLE");
+    let table = cursor.object_name("a table name")?;
+    let partitions = optional_partitions(cursor)?;
+    // What is removed is gone either way.
+    cursor.eat("FORCE");
+    Ok(Statement::Table(TableStatement::TruncateTable { table, partitions }))
+}
+
+/// `[PARTITION[S] (name [, ...])]`; none are all.
+pub(super) fn optional_partitions(cursor: &mut Cursor<'_>) -> Result<Vec<String>> {
+    if !cursor.eat_one_of(&["PARTITION", "PARTITIONS"]) {
+        return Ok(Vec::new());
+    }
+    if *cursor.peek() == Token::LParen {
+        cursor.names("a partition name")
+    } else {
+        Ok(vec![cursor.name("a partition name")?])
+    }
+}

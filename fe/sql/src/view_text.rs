@@ -1,0 +1,231 @@
+//! The stored text of a view: printing it, finding the tables that it reads, and moving it to another database. Pure.
+
+use crate::grammar::{Grammar, MAX_QUERY_NESTING};
+use coffer_fe_meta::definition::{NewText, NewTexts};
+use coffer_fe_meta::error::{Error, Result, syntax};
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::DbId;
+use sqlparser::ast::{self as sql, ObjectNamePart, SelectItem, SelectItemQualifiedWildcardKind, VisitMut, VisitorMut};
+use sqlparser::parser::Parser;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+fn parse(text: &str) -> Result<sql::Statement> {
+    let parser = Parser::new(&Grammar).with_recursion_limit(MAX_QUERY_NESTING).try_with_sql(text);
+    let parsed = parser.and_then(|mut parser| parser.parse_statements());
+    match <[_; 1]>::try_from(parsed.map_err(|error| syntax(error.to_string()))?) {
+        Ok([query @ sql::Statement::Query(_)]) => Ok(query),
+        _ => Err(syntax("a view must be one SELECT statement")),
+    }
+}
+
+/// Prints a query as text that parses to the same query, or fails. Privileges are checked on the parsed form and the text is
+/// stored, so any difference would bypass the check.
+pub fn print(query: &mut sql::Statement) -> Result<String> {
+    let _ = query.visit(&mut QuoteBeforePartition);
+    let mut escaped = query.clone();
+    let _ = escaped.visit(&mut Escapes);
+    let text = escaped.to_string();
+    if parse(&text).is_ok_and(|again| again == *query) {
+        return Ok(text);
+    }
+    Err(Error::not_supported(
+        "this query is not supported in a view, as it would mean something else when it is read again: use names without \
+             backslashes and quotes in them",
+    ))
+}
+
+/// The parser prints no blank between a table and its PARTITION.
+struct QuoteBeforePartition;
+
+impl VisitorMut for QuoteBeforePartition {
+    type Break = ();
+
+    fn pre_visit_table_factor(&mut self, factor: &mut sql::TableFactor) -> ControlFlow<()> {
+        if let sql::TableFactor::Table { name, partitions, .. } = factor
+            && let Some(ObjectNamePart::Identifier(table)) = name.0.last_mut().filter(|_| !partitions.is_empty())
+        {
+            table.quote_style = Some('`');
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// Texts as they must be written. The parser takes their escapes away and does not print them again; placeholders it prints as
+/// they are.
+struct Escapes;
+
+impl VisitorMut for Escapes {
+    type Break = ();
+
+    fn pre_visit_value(&mut self, value: &mut sql::ValueWithSpan) -> ControlFlow<()> {
+        let (prefix, quote, text) = match &value.value {
+            sql::Value::SingleQuotedString(text) => ("", "'", text),
+            sql::Value::DoubleQuotedString(text) => ("", "\"", text),
+            sql::Value::NationalStringLiteral(text) => ("N", "'", text),
+            _ => return ControlFlow::Continue(()),
+        };
+        let inside = text.replace('\\', "\\\\").replace(quote, &quote.repeat(2));
+        value.value = sql::Value::Placeholder(format!("{prefix}{quote}{inside}{quote}"));
+        ControlFlow::Continue(())
+    }
+}
+
+/// The names before `.*`.
+pub fn qualifiers(select: &mut sql::Select) -> impl Iterator<Item = &mut sql::ObjectName> {
+    select.projection.iter_mut().filter_map(|item| match item {
+        SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), _) => Some(name),
+        _ => None,
+    })
+}
+
+/// The query of a view with `to` wherever it says the database `from`: for a view that is restored elsewhere. Only names
+/// of the statement change, never text in it.
+pub fn in_database(query: &str, from: &str, to: &str) -> Result<String> {
+    if from == to { Ok(query.to_owned()) } else { moved(query, from, to) }
+}
+
+fn moved(query: &str, from: &str, to: &str) -> Result<String> {
+    let mut parsed = parse(query)?;
+    let _ = parsed.visit(&mut Move { from: from.to_owned(), to: to.to_owned() });
+    print(&mut parsed)
+}
+
+/// Whether the queries of two views of a database are the same. One that went through a database of another name has
+/// quotes around this name that it had not before.
+pub fn is_same(one: &str, other: &str, database: &str) -> bool {
+    let quoted = |query| moved(query, database, database).ok();
+    one == other || quoted(one).is_some_and(|one| quoted(other) == Some(one))
+}
+
+struct Move {
+    from: String,
+    to: String,
+}
+
+impl VisitorMut for Move {
+    type Break = ();
+
+    fn pre_visit_relation(&mut self, relation: &mut sql::ObjectName) -> ControlFlow<()> {
+        if let [.., ObjectNamePart::Identifier(database), _] = relation.0.as_mut_slice()
+            && database.value == self.from
+        {
+            database.value.clone_from(&self.to);
+            database.quote_style = Some('`');
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &mut sql::Select) -> ControlFlow<()> {
+        qualifiers(select).try_for_each(|table| self.pre_visit_relation(table))
+    }
+
+    fn pre_visit_expr(&mut self, expr: &mut sql::Expr) -> ControlFlow<()> {
+        if let sql::Expr::CompoundIdentifier(parts) = expr
+            && let [.., database, _, _] = parts.as_mut_slice()
+            && database.value == self.from
+        {
+            database.value.clone_from(&self.to);
+            database.quote_style = Some('`');
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+/// The queries of views that name the database `from`, as they are once it is called `to`. Only views of the databases
+/// that `among` wants are looked at.
+pub fn new_texts(state: &State, (from, to): (&str, &str), among: impl Fn(DbId) -> bool) -> NewTexts {
+    let newest = state.views().map(|(_, view)| view.id.0).max().unwrap_or(0);
+    let named = state.views().filter(|(db, view)| view.query.contains(from) && among(*db));
+    let texts = named.filter_map(|(_, view)| {
+        // What cannot be read cannot be planned either, and stays.
+        let after = in_database(&view.query, from, to).ok().filter(|after| *after != view.query)?;
+        Some(NewText { view: view.id, before: view.query.clone(), after })
+    });
+    NewTexts { newest, texts: texts.collect() }
+}
+
+/// Whether a view's query names a table.
+pub fn reads(query: &str, database: &str, table: &str) -> bool {
+    named(query).iter().any(|(of, name)| of == database && name == table)
+}
+
+/// The databases and names of the tables and views that a view's query names, each once; of what cannot be read none.
+pub fn named(query: &str) -> BTreeSet<(String, String)> {
+    struct Find(BTreeSet<(String, String)>);
+    impl VisitorMut for Find {
+        type Break = ();
+
+        fn pre_visit_relation(&mut self, relation: &mut sql::ObjectName) -> ControlFlow<()> {
+            if let [.., ObjectNamePart::Identifier(database), ObjectNamePart::Identifier(table)] = relation.0.as_slice()
+            {
+                self.0.insert((database.value.clone(), table.value.clone()));
+            }
+            ControlFlow::Continue(())
+        }
+    }
+    let Ok(mut parsed) = parse(query) else { return BTreeSet::new() };
+    let mut find = Find(BTreeSet::new());
+    let _ = parsed.visit(&mut find);
+    find.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_meta::catalog::view::View;
+
+    #[test]
+    fn a_view_moves_with_its_database_and_leaves_others_and_texts_alone() {
+        let query = "SELECT `a`.`t`.`x`, 'a.t', b.t.y FROM `a`.`t` JOIN b.t ON a.t.x = b.t.x WHERE a.x = 1";
+        let moved = in_database(query, "a", "c").unwrap();
+        assert_eq!(moved, "SELECT `c`.`t`.`x`, 'a.t', b.t.y FROM `c`.`t` JOIN b.t ON `c`.t.x = b.t.x WHERE a.x = 1");
+        assert_eq!(in_database(query, "a", "a").unwrap(), query);
+        assert!(reads(query, "b", "t") && !reads(query, "b", "x") && !reads("nonsense", "b", "t"));
+    }
+
+    #[test]
+    fn a_view_that_was_elsewhere_is_the_same_when_it_comes_back() {
+        let query = "SELECT p, count(*) AS c FROM x.t GROUP BY p";
+        let back = in_database(&in_database(query, "x", "y").unwrap(), "y", "x").unwrap();
+        assert_ne!(back, query);
+        assert!(is_same(query, &back, "x") && !is_same(query, &back.replace("count", "sum"), "x"));
+        assert!(is_same("nonsense", "nonsense", "x") && !is_same("nonsense", query, "x"));
+    }
+
+    #[test]
+    fn every_view_that_names_a_database_follows_its_new_name() {
+        use coffer_fe_meta::catalog::database::Database;
+        use coffer_fe_meta::catalog::recycle_bin::{BinEntry, Dropped};
+        use coffer_proto::ids::TableId;
+        let view = |id: u64, query: &str| View {
+            id: TableId(id),
+            name: format!("v{id}"),
+            columns: Vec::new(),
+            query: query.to_owned(),
+            comment: String::new(),
+            created_ms: 0,
+        };
+        let mut state = State::default();
+        for (id, name, view) in [(1, "a", view(11, "SELECT x FROM `a`.`t`")), (2, "b", view(12, "SELECT 'a' FROM b.t"))]
+        {
+            let mut database = Database::new(DbId(id), name);
+            database.views.insert(view.id, view);
+            state.databases.insert(DbId(id), database);
+        }
+        let what = Dropped::View { db: DbId(2), view: view(13, "SELECT y FROM a.t") };
+        state.bin.insert(13, BinEntry { what, dropped_ms: 1 });
+        let new = new_texts(&state, ("a", "c"), |_| true);
+        let after: Vec<(u64, &str)> = new.texts.iter().map(|text| (text.view.0, text.after.as_str())).collect();
+        assert_eq!((new.newest, after), (13, vec![(11, "SELECT x FROM `c`.`t`"), (13, "SELECT y FROM `c`.t")]));
+        assert_eq!(new_texts(&state, ("a", "c"), |db| db == DbId(1)).texts.len(), 1);
+    }
+
+    #[test]
+    fn escapes_and_the_name_of_the_catalog_survive_a_move() {
+        let moved = in_database(r"SELECT 'C:\\temp' FROM internal.a.t", "a", "c").unwrap();
+        assert_eq!(moved, r"SELECT 'C:\\temp' FROM internal.`c`.t");
+        assert!(reads(&moved, "c", "t"));
+        assert_eq!(in_database("SELECT a.t.* FROM a.t", "a", "c").unwrap(), "SELECT `c`.t.* FROM `c`.t");
+    }
+}

@@ -1,0 +1,244 @@
+//! Where each statement runs. Pure.
+
+use crate::exec::Session;
+use crate::exec::settings::are_own;
+use crate::exec::variables::CONSISTENT_READS;
+use coffer_fe_sql::ast::{
+    AccountStatement, BackupStatement, ClusterStatement, DatabaseStatement, RecycleBinStatement, RepositoryStatement,
+    SessionStatement, Statement, TableStatement, ViewStatement,
+};
+
+/// Where a statement runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// Here: it looks at this process alone.
+    Here,
+    /// At every frontend: each has connections of its own.
+    Connections,
+    /// Here, with what the leader adds: there are values that only that one uses.
+    HereAndLeader,
+    /// Here, up to date with the cluster: it reads the catalog.
+    Reader,
+    /// At the leader: it changes something, or shows what only the leader knows.
+    Leader,
+}
+
+pub(super) fn of(statement: &Statement) -> Place {
+    match statement {
+        // What names no table needs no catalog: drivers ask for variables before anything else.
+        Statement::Query(sql) if !sql.to_ascii_uppercase().contains("FROM") => Place::Here,
+        Statement::Query(_) => Place::Reader,
+        Statement::Insert(_) | Statement::Delete(_) => Place::Leader,
+        Statement::Account(statement) => of_account(statement),
+        Statement::Backup(statement) => of_backup(statement),
+        Statement::Cluster(statement) => of_cluster(statement),
+        Statement::Database(statement) => of_database(statement),
+        Statement::RecycleBin(statement) => of_recycle_bin(statement),
+        Statement::Repository(statement) => of_repository(statement),
+        Statement::Session(statement) => of_session(statement),
+        Statement::Table(statement) => of_table(statement),
+        Statement::View(statement) => of_view(statement),
+    }
+}
+
+fn of_account(statement: &AccountStatement) -> Place {
+    match statement {
+        AccountStatement::CreateUser { .. }
+        | AccountStatement::AlterUser { .. }
+        | AccountStatement::DropUser { .. }
+        | AccountStatement::SetPassword { .. }
+        | AccountStatement::CreateRole { .. }
+        | AccountStatement::DropRole { .. }
+        | AccountStatement::Grant { .. }
+        | AccountStatement::Revoke { .. }
+        | AccountStatement::ShowGrants(_)
+        | AccountStatement::ShowRoles => Place::Leader,
+    }
+}
+
+fn of_backup(statement: &BackupStatement) -> Place {
+    match statement {
+        BackupStatement::Backup(_)
+        | BackupStatement::Restore(_)
+        | BackupStatement::CancelBackup(_)
+        | BackupStatement::CancelRestore(_)
+        | BackupStatement::DropSnapshot(_)
+        | BackupStatement::ShowBackup { .. }
+        | BackupStatement::ShowRestore { .. }
+        | BackupStatement::ShowSnapshot { .. } => Place::Leader,
+    }
+}
+
+fn of_cluster(statement: &ClusterStatement) -> Place {
+    match statement {
+        ClusterStatement::AlterSystem(_)
+        | ClusterStatement::CleanTrash(_)
+        | ClusterStatement::ShowBackends
+        | ClusterStatement::ShowBrokers
+        | ClusterStatement::ShowProc(_)
+        | ClusterStatement::ShowReplicaStatus { .. }
+        | ClusterStatement::ShowReplicaDistribution { .. } => Place::Leader,
+        ClusterStatement::SetFrontendConfig { options, .. } if are_own(options) => Place::Here,
+        ClusterStatement::SetFrontendConfig { .. } => Place::Leader,
+        ClusterStatement::NodeConfig(_) => Place::Reader,
+        // Asks every frontend itself, and must work without a leader.
+        ClusterStatement::ShowFrontends => Place::Here,
+        ClusterStatement::ShowFrontendConfig { .. } => Place::HereAndLeader,
+    }
+}
+
+fn of_database(statement: &DatabaseStatement) -> Place {
+    match statement {
+        DatabaseStatement::CreateDatabase { .. }
+        | DatabaseStatement::DropDatabase { .. }
+        | DatabaseStatement::RenameDatabase { .. }
+        | DatabaseStatement::SetDatabase { .. }
+        | DatabaseStatement::ShowTransactions { .. } => Place::Leader,
+        DatabaseStatement::ShowDatabases { .. } | DatabaseStatement::ShowCreateDatabase(_) => Place::Reader,
+    }
+}
+
+fn of_recycle_bin(statement: &RecycleBinStatement) -> Place {
+    match statement {
+        RecycleBinStatement::Recover(_)
+        | RecycleBinStatement::EraseBin { .. }
+        | RecycleBinStatement::ShowRecycleBin(_) => Place::Leader,
+    }
+}
+
+fn of_repository(statement: &RepositoryStatement) -> Place {
+    match statement {
+        RepositoryStatement::CreateRepository(_)
+        | RepositoryStatement::AlterRepository { .. }
+        | RepositoryStatement::DropRepository { .. }
+        | RepositoryStatement::ShowRepositories
+        | RepositoryStatement::ShowCreateRepository(_) => Place::Leader,
+    }
+}
+
+fn of_session(statement: &SessionStatement) -> Place {
+    match statement {
+        SessionStatement::Use(_) | SessionStatement::LockTables(_) => Place::Reader,
+        SessionStatement::Set(_)
+        | SessionStatement::Transaction
+        | SessionStatement::UnlockTables
+        | SessionStatement::Help(_)
+        | SessionStatement::ShowVariables { .. }
+        | SessionStatement::ShowStatus { .. }
+        | SessionStatement::ShowWarnings
+        | SessionStatement::ShowErrors
+        | SessionStatement::ShowEngines
+        | SessionStatement::ShowCollation
+        | SessionStatement::ShowCharacterSet
+        | SessionStatement::ShowEmpty { .. } => Place::Here,
+        SessionStatement::Kill { .. } | SessionStatement::ShowProcessList { .. } => Place::Connections,
+    }
+}
+
+fn of_table(statement: &TableStatement) -> Place {
+    match statement {
+        TableStatement::CreateTable(_)
+        | TableStatement::CreateLike { .. }
+        | TableStatement::DropTable { .. }
+        | TableStatement::TruncateTable { .. }
+        | TableStatement::AlterTable { .. }
+        | TableStatement::AlterTableSet { .. }
+        | TableStatement::ShowIndexes { .. }
+        | TableStatement::ShowPartitions { .. }
+        | TableStatement::ShowTablets { .. }
+        | TableStatement::ShowTablet(_)
+        | TableStatement::ShowData { .. }
+        | TableStatement::ShowTableStatus { .. }
+        | TableStatement::ShowDynamicPartitions(_)
+        | TableStatement::ShowColumnChanges { .. } => Place::Leader,
+        TableStatement::Describe(_)
+        | TableStatement::ShowTables { .. }
+        | TableStatement::ShowCreateTable(_)
+        | TableStatement::ShowColumns { .. } => Place::Reader,
+    }
+}
+
+fn of_view(statement: &ViewStatement) -> Place {
+    match statement {
+        ViewStatement::CreateView(_)
+        | ViewStatement::DropView { .. }
+        | ViewStatement::ShowCreateView(_)
+        | ViewStatement::ShowViewsOf(_)
+        | ViewStatement::ShowViews { .. } => Place::Leader,
+    }
+}
+
+/// Whether a second run under the same request id does what the first did or nothing.
+pub(super) fn is_repeatable(statement: &Statement) -> bool {
+    !matches!(statement, Statement::Insert(_))
+}
+
+/// Whether it changes something, or may; of those that run at the leader.
+pub(super) fn changes(statement: &Statement) -> bool {
+    !statement.is_show()
+}
+
+/// Whether reads of this session wait until they see everything acknowledged before.
+pub(super) fn wants_newest(session: &Session) -> bool {
+    session.variables.get(CONSISTENT_READS).is_none_or(|value| value != "0")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_sql::parse;
+
+    #[test]
+    fn every_kind_of_statement_has_its_place() {
+        let cases: [(Place, &[&str]); 4] = [
+            (Place::Connections, &["KILL 7", "KILL QUERY 7", "SHOW FULL PROCESSLIST"]),
+            (
+                Place::Here,
+                &["SET a_b = 1", "COMMIT", "UNLOCK TABLES", "SHOW VARIABLES", "SELECT @@x", "SHOW FRONTENDS"],
+            ),
+            (
+                Place::Reader,
+                &[
+                    "USE d",
+                    "LOCK TABLES t READ",
+                    "SELECT 1 FROM t",
+                    "DESC t",
+                    "SHOW DATABASES",
+                    "SHOW TABLES",
+                    "SHOW CREATE TABLE t",
+                ],
+            ),
+            (
+                Place::Leader,
+                &[
+                    "CREATE DATABASE d",
+                    "DROP TABLE t",
+                    "INSERT INTO t VALUES (1)",
+                    "SHOW BACKENDS",
+                    "SHOW BACKUP",
+                    "SHOW PARTITIONS FROM t",
+                    "ALTER SYSTEM ADD BACKEND \"h:1\"",
+                ],
+            ),
+        ];
+        for (place, texts) in cases {
+            for text in texts {
+                assert_eq!(of(&parse(text).unwrap()), place, "{text}");
+            }
+        }
+        let set = |key: &str| of(&parse(&format!("ADMIN SET FRONTEND CONFIG ('{key}' = '7')")).unwrap());
+        assert_eq!((set("log.level"), set("catalog_trash_expire_second")), (Place::Here, Place::Leader));
+        assert_eq!(of(&parse("ADMIN SHOW FRONTEND CONFIG").unwrap()), Place::HereAndLeader);
+        assert!(is_repeatable(&parse("DROP TABLE t").unwrap()));
+        assert!(!is_repeatable(&parse("INSERT INTO t VALUES (1)").unwrap()));
+        assert!(changes(&parse("DROP TABLE t").unwrap()) && !changes(&parse("SHOW BACKENDS").unwrap()));
+    }
+
+    #[test]
+    fn a_session_may_be_content_with_what_is_here() {
+        let mut session = Session::new(1, "root", "h");
+        assert!(wants_newest(&session));
+        session.variables.insert(CONSISTENT_READS.to_owned(), "0".to_owned());
+        assert!(!wants_newest(&session));
+    }
+}
