@@ -111,8 +111,7 @@ pub struct Config {
     /// Default empty: nothing is held.
     pub job_hold_dir: PathBuf,
 
-    /// Memory that all queries together may hold for sorting, joining and grouping, MiB; what does not fit is spilled to
-    /// the temporary directory. Default 1024.
+    /// Memory of all queries together, MiB. Sorts and aggregates spill; otherwise the largest query fails. Default 1024.
     pub query_memory_mb: usize,
 }
 

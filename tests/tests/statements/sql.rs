@@ -263,3 +263,26 @@ async fn conversions_keep_pruning_and_pushdown() -> Outcome {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_joins_numbers_and_dates() -> Outcome {
+    let (_cluster, mut sql) = cluster().await?;
+    sql.run(&format!("CREATE TABLE t (k INT, day DATE) {ONE_BUCKET}")).await?;
+    sql.run(&format!("CREATE TABLE w (k VARCHAR(20), day VARCHAR(20)) {ONE_BUCKET}")).await?;
+    sql.run("INSERT INTO t VALUES (7, '2024-03-05')").await?;
+    sql.run("INSERT INTO w VALUES ('7', '2024-03-05')").await?;
+    for (a, b, column) in [("t", "w", "k"), ("w", "t", "k"), ("t", "w", "day"), ("w", "t", "day")] {
+        let equal = format!("{a}.{column} = {b}.{column}");
+        for query in [
+            format!("SELECT count(*) FROM {a} JOIN {b} USING ({column})"),
+            format!("SELECT count({b}.k) FROM {a} LEFT JOIN {b} ON {equal}"),
+            format!("SELECT count(*) FROM {a} WHERE EXISTS (SELECT 1 FROM {b} WHERE {equal})"),
+            format!("SELECT count(*) FROM {a} WHERE {column} IN (SELECT {column} FROM {b})"),
+            format!("SELECT (SELECT count(*) FROM {b} WHERE {equal}) FROM {a}"),
+            format!("SELECT {column} IN (SELECT {column} FROM {b}) FROM {a}"),
+        ] {
+            assert_eq!(sql.table(&query).await?, [["1"]], "{query}");
+        }
+    }
+    Ok(())
+}

@@ -13,8 +13,8 @@ use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::common::format::DEFAULT_CAST_OPTIONS;
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility, cast, lit, try_cast,
+    BinaryExpr, ColumnarValue, Expr, ExprSchemable, Operator, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
+    ScalarUDFImpl, Signature, Volatility, cast, lit, try_cast,
 };
 use std::sync::Arc;
 
@@ -68,7 +68,7 @@ impl Target {
 
     fn function(self) -> ScalarUDF {
         let signature = Signature::any(1, Volatility::Immutable);
-        ScalarUDF::from(Conversion { target: self, name: self.name(), signature })
+        ScalarUDF::from(Conversion { target: self, name: self.name(), signature, named: false })
     }
 }
 
@@ -154,12 +154,52 @@ fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, finish: fn(Expr, Da
     }
 }
 
+/// Adapts conversions to the two places where DataFusion's optimizer recognizes only its own casts.
+pub(crate) fn for_optimizer(mut expr: Expr, schema: &DFSchema) -> Expr {
+    match &mut expr {
+        // A join key is projected next to its column, so it needs a name of its own.
+        Expr::ScalarFunction(call) => {
+            if let Some(conversion) = call.func.inner().downcast_ref::<Conversion>() {
+                call.func = Arc::new(ScalarUDF::from(Conversion { named: true, ..conversion.clone() }));
+            }
+        }
+        // An aggregating subquery is decorrelated only on `column = outer` or `CAST(column) = outer`.
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right })
+            if left.contains_outer() != right.contains_outer() =>
+        {
+            let inner = if left.contains_outer() { right } else { left };
+            let target = kind(inner, schema);
+            let casts_alike = |source: DataType| source.is_string() || (source.is_numeric() && target.is_numeric());
+            if let Some(column) = converted_column(inner).filter(|column| casts_alike(kind(column, schema))) {
+                **inner = cast(column.clone(), target);
+            }
+        }
+        _ => {}
+    }
+    expr
+}
+
+/// The column of an expression that only converts it implicitly to a number or a datetime.
+fn converted_column(expr: &Expr) -> Option<&Expr> {
+    let expr = match expr {
+        Expr::Cast(outer) if *outer.field.data_type() == DataType::Float64 => &*outer.expr,
+        other => other,
+    };
+    let Expr::ScalarFunction(call) = expr else { return None };
+    match (call.func.inner().downcast_ref::<Conversion>()?.target, &call.args[..]) {
+        (Target::Number(_) | Target::DateTime(None), [column @ Expr::Column(_)]) => Some(column),
+        _ => None,
+    }
+}
+
 /// The function that converts its one argument.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Conversion {
     pub(crate) target: Target,
     name: String,
     signature: Signature,
+    /// Whether it shows in expression names. Like a cast, it does not until the result columns have theirs.
+    named: bool,
 }
 
 impl ScalarUDFImpl for Conversion {
@@ -167,9 +207,9 @@ impl ScalarUDFImpl for Conversion {
         &self.name
     }
 
-    // Like a cast, it does not show in column names.
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
-        Ok(args.iter().map(|arg| arg.schema_name().to_string()).collect())
+        let argument: String = args.iter().map(|arg| arg.schema_name().to_string()).collect();
+        Ok(if self.named { format!("{}({argument})", self.name) } else { argument })
     }
 
     fn signature(&self) -> &Signature {

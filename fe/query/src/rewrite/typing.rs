@@ -55,7 +55,10 @@ impl AnalyzerRule for ImplicitCasts {
     }
 
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        let casts = |node| rewrite(node, |expr, schema| Ok(casts::rewrite(expr, schema))).map(Transformed::yes);
+        let casts = |node| {
+            let node = rewrite(node, |expr, schema| Ok(casts::rewrite(expr, schema)))?;
+            rewrite(node, |expr, schema| Ok(casts::for_optimizer(expr, schema))).map(Transformed::yes)
+        };
         Ok(plan.transform_up_with_subqueries(casts)?.data)
     }
 }

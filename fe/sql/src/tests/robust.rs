@@ -172,3 +172,9 @@ proptest! {
         let _ = parse(&sql[..sql.floor_char_boundary(end)]);
     }
 }
+
+#[test]
+fn nested_view_definitions_do_not_recurse() {
+    let error = crate::parse(&format!("{}SELECT 1", "CREATE VIEW v AS ".repeat(20_000))).unwrap_err();
+    assert!(error.message().contains("a view is made of a query"), "{error}");
+}
