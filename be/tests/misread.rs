@@ -98,6 +98,9 @@ fn a_header_is_not_confused_with_data() {
     fails(&[NAMES, SKIP], "k,v\n1,a\n2,b\n", "skip_lines");
     fails(&[NAMES, ("skip_lines", "5")], "k,v\n1,a\n", "skip_lines");
     fails(&[TYPES, SKIP], "k,v\nint,text\n1,a\n", "skip_lines");
+    fails(&[TYPES], "k,v\nx,y\nz,w\n", "not types");
+    loads(&[TYPES], "k,v\ndecimal(9,2),text\n1,a\n", "1/a");
+    fails(&[NAMES], r#"[{"k":1},{"k":2}]"#, "check format");
     fails(&[TYPES], "k,v\n1,a\n2,b\n", "not types");
     loads(&[NAMES], "v,k\na,1\n", "a/1");
     loads(&[NAMES, ("columns", "v,k")], "v,k\na,1\n", "1/a");

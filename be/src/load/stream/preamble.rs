@@ -52,6 +52,7 @@ impl Preamble {
         self.implausible |= fields.len() != self.columns.len();
         let words = fields.iter().map(|field| String::from_utf8_lossy(field).trim().trim_matches('"').to_lowercase());
         let words: Vec<String> = words.collect();
+        self.implausible |= words.first().is_some_and(|word| word.starts_with('{') || word.starts_with("[{"));
         if self.header_seen == 1 { self.check_names(&words) } else { check_types(&words) }
     }
 
@@ -80,9 +81,16 @@ impl Preamble {
 }
 
 fn check_types(types: &[String]) -> Result<()> {
-    if types.iter().any(|name| name.trim_start_matches('-').starts_with(|c: char| c.is_ascii_digit())) {
+    // Parts of the type names that databases and data frames export.
+    const STEMS: &str =
+        "int long short num dec float double real char str text utf8 object bool date time json uuid enum bin";
+    let is_number =
+        |name: &String| name.trim_start_matches('-').starts_with(|c: char| c.is_ascii_digit()) && !name.ends_with(')');
+    let is_type = |name: &String| STEMS.split(' ').any(|stem| name.contains(stem));
+    if types.iter().any(is_number) || !types.iter().any(is_type) {
         return Err(Error::invalid(
-            "format is csv_with_names_and_types, but the line after the names holds values, not types; use csv_with_names",
+            "format is csv_with_names_and_types, but the line after the names holds values, not types; use csv_with_names, or \
+             format:csv with skip_lines:2 to skip that line anyway",
         ));
     }
     Ok(())
@@ -91,6 +99,7 @@ fn check_types(types: &[String]) -> Result<()> {
 fn ambiguous_header() -> Error {
     Error::invalid(
         "no header with the column names follows the lines that skip_lines drops, so rows could be lost; this format skips \
-         its header by itself: remove skip_lines, or use format:csv and count the header in skip_lines",
+         its header by itself: use format:csv and count the header in skip_lines, or remove skip_lines if the header is \
+         the first line",
     )
 }
