@@ -38,8 +38,9 @@ impl Repository {
         let read = self.read_object(snapshot.label(), info, MAX_INFO_BYTES).await;
         let stored: Result<StoredInfo<SnapshotInfo>> =
             read.and_then(|(path, bytes)| parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION));
-        let reason = match stored.map(|stored| stored.repository_name) {
-            Ok(Some(other)) if other != name => format!("was made under the repository name '{other}'"),
+        // A snapshot that records no name counts as made under the folder's.
+        let reason = match stored.map(|stored| stored.repository_name.unwrap_or_else(|| self.info().name.clone())) {
+            Ok(other) if other != name => format!("was made under the repository name '{other}'"),
             Ok(_) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             Err(error) if error.kind().is_transient() => return Err(error),

@@ -343,6 +343,7 @@ async fn wipe_refuses_backups_of_another_or_an_unreadable_name() {
         let info = repository.write_info_as(&upload(&repository).await.0, made_under).await.unwrap();
         damage(&*store, &repository.layout().snapshot_object(sample::id().label(), &info), how).await;
         let before = paths(&*store).await;
+        assert!(Repository::wipe(Arc::clone(&store), "r", "alias").await.is_err());
         assert_eq!(Repository::wipe(Arc::clone(&store), "r", "r").await.is_ok(), wiped);
         assert_eq!(paths(&*store).await, if wiped { Vec::new() } else { before });
     }
