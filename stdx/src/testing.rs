@@ -48,3 +48,15 @@ pub fn skip(test: &str, reason: &str) {
         let _ = file.write_all(format!("{test}: {reason}\n").as_bytes());
     }
 }
+
+/// The seeds of a seeded test: `0..count`, a tenth of them under `tests/run --quick`, or `COFFER_SIMULATION_SEEDS=FROM..TO`.
+///
+/// # Panics
+/// When that variable is malformed.
+pub fn seeds(count: u64) -> std::ops::Range<u64> {
+    if let Ok(wanted) = std::env::var("COFFER_SIMULATION_SEEDS") {
+        let range = wanted.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+        return range.expect("COFFER_SIMULATION_SEEDS is FROM..TO");
+    }
+    0..if std::env::var_os("COFFER_TEST_QUICK").is_some() { count.div_ceil(10) } else { count }
+}

@@ -150,6 +150,6 @@ fn check(seed: u64) -> usize {
 
 #[test]
 fn rows_do_not_depend_on_which_rowsets_were_merged() {
-    let seeds = std::env::var("COFFER_TEST_SEEDS").map_or(SEEDS, |seeds| seeds.parse().unwrap());
-    assert!((0..seeds).map(check).sum::<usize>() as u64 > seeds);
+    let seeds = coffer_stdx::testing::seeds(SEEDS);
+    assert!(seeds.clone().map(check).sum::<usize>() > seeds.count(), "too few merges ran");
 }

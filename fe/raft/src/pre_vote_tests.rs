@@ -189,7 +189,7 @@ fn wait(rng: &mut StdRng) -> Duration {
 #[test]
 fn nobody_disturbs_a_leader_that_a_majority_hears_and_a_lost_one_is_replaced_by_one_that_is_reached() {
     let settled = limits::LEADER_LEASE + limits::ELECTION_WAIT.1 + Duration::from_secs(1);
-    for seed in 0..2_000 {
+    for seed in coffer_stdx::testing::seeds(2_000) {
         let mut rng = StdRng::seed_from_u64(seed);
         let frontends = [3, 5][rng.random_range(0..2)];
         let mut world = World::new(&mut rng, frontends);

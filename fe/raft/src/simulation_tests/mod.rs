@@ -12,14 +12,8 @@ mod world;
 use world::World;
 
 /// Runs of the ordinary test; `COFFER_SIMULATION_SEEDS=5000..9000` asks for others.
-const SEEDS: std::ops::Range<u64> = 0..1_000;
+const SEEDS: u64 = 1_000;
 const THREADS: u64 = 2;
-
-fn wanted() -> std::ops::Range<u64> {
-    let Ok(wanted) = std::env::var("COFFER_SIMULATION_SEEDS") else { return SEEDS };
-    let (from, to) = wanted.split_once("..").expect("COFFER_SIMULATION_SEEDS is FROM..TO");
-    from.parse().unwrap()..to.parse().unwrap()
-}
 
 /// Acknowledged changes, crashes, installed snapshots.
 fn run(seeds: impl Iterator<Item = u64>) -> [u64; 3] {
@@ -32,7 +26,7 @@ fn run(seeds: impl Iterator<Item = u64>) -> [u64; 3] {
 
 #[test]
 fn every_run_keeps_every_promise() {
-    let seeds = wanted();
+    let seeds = coffer_stdx::testing::seeds(SEEDS);
     let sums: Vec<[u64; 3]> = std::thread::scope(|scope| {
         let part = |nth| seeds.clone().filter(move |seed| seed % THREADS == nth);
         let threads: Vec<_> = (0..THREADS)
