@@ -286,3 +286,13 @@ async fn text_joins_numbers_and_dates() -> Outcome {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_number_compares_as_the_date_that_it_spells() -> Outcome {
+    let (_cluster, mut sql) = cluster().await?;
+    sql.run(&format!("CREATE TABLE t (k INT, big BIGINT, day DATE, ts DATETIME) {ONE_BUCKET}")).await?;
+    sql.run("INSERT INTO t VALUES (20240305, 20240305000000, '2024-03-05', '2024-03-05 14:07:09')").await?;
+    let query = "SELECT ts < day + 1, ts > k, day = k, day = big, day = CAST(k AS DECIMAL(10, 1)), day > 5 FROM t";
+    assert_eq!(sql.table(query).await?, [["1"; 6]]);
+    Ok(())
+}

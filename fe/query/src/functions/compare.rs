@@ -4,13 +4,13 @@
 
 use super::casts::{Target, cast_to, kind, resolve};
 use super::clocks::{SPAN, span};
-use crate::convert::{DATETIME, datetime_of_number, datetime_of_text, has_date, leading_number};
+use crate::convert::{DATETIME, MAX_FRACTION, datetime_of_number, datetime_of_text, has_date, leading_number};
 use coffer_table::calendar::DAY_US;
 use datafusion::arrow::datatypes::{DECIMAL128_MAX_PRECISION, DataType};
 use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
-use datafusion::logical_expr::{Expr, lit};
+use datafusion::logical_expr::{Expr, lit, when};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use std::mem::take;
 
@@ -51,7 +51,7 @@ pub(crate) fn align<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema
         *expr = if double && !kind.is_floating() && !is_exact_as_float(&value) {
             cast_to(resolve(value, Target::Number(0), schema), &DataType::Float64, schema)
         } else if date && (number || boolean) {
-            resolve(value, Target::Number(0), schema)
+            datetime_digits(value, &kind, schema)?
         } else if time || (date && text) {
             cast_to(value, &DATETIME, schema)
         } else if number && kind == DataType::Boolean {
@@ -63,6 +63,21 @@ pub(crate) fn align<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema
         };
     }
     Ok(())
+}
+
+/// A date, or a number that spells one, as `YYYYMMDDhhmmss`, so that 20240305 equals that day's midnight. Other numbers stay.
+fn datetime_digits(value: Expr, kind: &DataType, schema: &DFSchema) -> Result<Expr> {
+    let number = |value: Expr| resolve(value, Target::Number(0), schema);
+    let digits = |value: Expr| number(resolve(value, Target::DateTime(Some(0)), schema));
+    match kind {
+        DataType::Date32 => Ok(digits(value)),
+        _ if kind.is_integer() => when(digits(value.clone()).is_null(), number(value.clone())).otherwise(digits(value)),
+        _ if kind.is_decimal() => {
+            let exact = number(resolve(value.clone(), Target::DateTime(Some(MAX_FRACTION)), schema));
+            when(exact.clone().is_null(), value).otherwise(exact)
+        }
+        _ => Ok(number(value)),
+    }
 }
 
 /// An integer that DOUBLE may not hold exactly: text is cast to its type instead.
