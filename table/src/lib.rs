@@ -18,6 +18,7 @@ mod sum;
 pub mod text;
 pub mod types;
 pub mod value;
+mod widen;
 pub mod widened_sum;
 pub mod zone;
 

@@ -6,7 +6,7 @@
 //! over, a replica is given up after [`GIVE_UP_AFTER_MS`], but never the last one: then the job fails and names the
 //! tablet.
 //!
-//! A backend that lives but alone does not reach the repository (`vain`) is relieved in the same way. A replica that no other
+//! A backend that lives but alone does not reach the repository (`stalled_backend`) is relieved in the same way. A replica that no other
 //! backend can take is done without, and repaired from the others after the restore; a last one is waited for.
 
 use crate::action::Action;

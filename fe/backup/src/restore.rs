@@ -11,7 +11,7 @@
 //! When a disk fails in between, what it had is downloaded again: from COMMIT back to DOWNLOADING.
 //!
 //! Which tablets a download task has is a function of the record alone (`placement`), so every leader numbers them alike.
-//! What a lost backend was to hold goes to others (`lost`). A crash before the switch leaves the old data as it was; a new leader asks again for what is not recorded as done.
+//! What a lost backend was to hold goes to others (`lost_backend`). A crash before the switch leaves the old data as it was; a new leader asks again for what is not recorded as done.
 
 use crate::action::{Action, Key, Task};
 use crate::cluster_status::Facts;

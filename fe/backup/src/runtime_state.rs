@@ -3,13 +3,13 @@
 //! Nothing here is needed for correctness: a new leader starts with an empty memory and asks again; every task it repeats
 //! gives the same result.
 //!
-//! What an error means is decided in [`verdict`](crate::retry_policy) alone.
+//! What an error means is decided in [`retry_policy`](crate::retry_policy) alone.
 
 use crate::action::{Event, Fact, Key, Task};
 use crate::links::{LINKS, Links};
 use crate::placement::Kept;
 use crate::retry_policy::{Verdict, is_passing, verdict};
-use crate::stalled_backend::Vain;
+use crate::stalled_backend::StalledBackends;
 use coffer_fe_meta::catalog::job::ManifestPart;
 use coffer_fe_meta::command::Counts;
 use coffer_proto::ids::{BackendId, TabletId};
@@ -58,7 +58,7 @@ pub struct Memory {
     /// Replicas that cannot serve this job, and why.
     pub bad: BTreeMap<(TabletId, BackendId), Error>,
     /// Backends whose uploads or downloads move nothing.
-    pub(super) vain: Vain,
+    pub(super) vain: StalledBackends,
     /// Finished uploads that are not recorded yet.
     pub uploaded: BTreeMap<u32, ManifestPart>,
     /// The file name of `__meta`.
@@ -150,7 +150,7 @@ impl Memory {
 
     /// The repository is away for everybody: that blames no backend.
     pub fn repository_away(&mut self) {
-        self.vain = Vain::default();
+        self.vain = StalledBackends::default();
     }
 
     /// A task was stopped and forgotten.

@@ -32,9 +32,9 @@ impl Tries {
 
 /// Failed transfers by backend, until one of them moves something.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Vain(BTreeMap<BackendId, Tries>);
+pub(super) struct StalledBackends(BTreeMap<BackendId, Tries>);
 
-impl Vain {
+impl StalledBackends {
     /// A transfer failed there, in a way that may pass.
     pub(super) fn failed(&mut self, backend: BackendId, error: &Error, now_ms: u64) {
         let fresh = || Tries { count: 0, first_ms: now_ms, last_ms: now_ms, error: error.clone() };
@@ -80,7 +80,7 @@ mod tests {
     fn a_backend_is_avoided_for_a_while_when_all_its_tries_stored_nothing() {
         const B: BackendId = BackendId(1);
         let error = Error::unavailable("refused");
-        let mut vain = Vain::default();
+        let mut vain = StalledBackends::default();
         // It was away meanwhile: that is no try.
         for now_ms in [0, VAIN_AFTER_MS] {
             vain.failed(B, &error, now_ms);

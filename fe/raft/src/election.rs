@@ -132,7 +132,7 @@ impl<A: Ask> Candidate<A> {
                 Next::Stand => true,
                 Next::Canvass if Instant::now() >= not_before => {
                     wait = between(limits::ELECTION_WAIT);
-                    self.canvass(&now, &mut complained).await
+                    self.pre_vote(&now, &mut complained).await
                 }
                 Next::Canvass | Next::Rest => false,
             };
@@ -149,7 +149,7 @@ impl<A: Ask> Candidate<A> {
     }
 
     /// Whether a majority would vote for this frontend. Ends as soon as a leader speaks.
-    async fn canvass(&self, standing: &Standing, complained: &mut Option<Instant>) -> bool {
+    async fn pre_vote(&self, standing: &Standing, complained: &mut Option<Instant>) -> bool {
         let refusals = Refusals::default();
         let mut asking: FuturesUnordered<_> =
             standing.others().into_iter().map(|voter| self.until_yes(voter, &refusals)).collect();

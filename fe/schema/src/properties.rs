@@ -1,7 +1,7 @@
 //! PROPERTIES of tables: which keys are known, and what their values may be. Pure.
 //!
 //! `replication_num` acts. The other known keys describe storage or background work that Coffer decides by itself or does
-//! not do yet (`inert`); they are kept and shown, so that statements and backups of such tables go through unchanged. Any
+//! not do yet (`ignored_properties`); they are kept and shown, so that statements and backups of such tables go through unchanged. Any
 //! other key is refused by name.
 
 use crate::ignored_properties::{self, Shape};

@@ -6,7 +6,6 @@
 //! went through the same ones can exchange their files.
 
 use super::{Column, Schema};
-use crate::model::Aggregate;
 use crate::types::ColumnType;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,20 +107,6 @@ impl Schema {
         if past != PastColumn::default() {
             self.past.columns.insert(to.to_ascii_lowercase(), past);
         }
-    }
-
-    /// Gives a column a type that holds all values of its current one.
-    pub fn widen_column(&mut self, at: usize, kind: ColumnType) -> coffer_stdx::Result<()> {
-        let before = self.columns[at].clone();
-        // Existing rows keep the DEFAULT as the narrower type rounded it.
-        if let Some(value) = self.added_text_mut(&before.name) {
-            *value = crate::value::kept_text(&before, value)?;
-        }
-        if self.aggregate(at) == Some(Aggregate::Sum) {
-            self.past.columns.entry(before.name.to_ascii_lowercase()).or_default().summed_as.push(before.kind);
-        }
-        self.columns[at].kind = kind;
-        Ok(())
     }
 
     /// The earlier types of a widened SUM column, narrowest first.

@@ -62,7 +62,7 @@ impl Hub {
     pub(super) fn new(config: Arc<Config>) -> Hub {
         let (key, inner) = config.metadata_key_paths();
         let vault = Vault::at(key).or_at(inner);
-        // Before anybody looks at a repository. What is wrong with the key, `custody` says.
+        // Before anybody looks at a repository. What is wrong with the key, `key_management` says.
         let _ = vault.load();
         Hub {
             config,

@@ -1,7 +1,7 @@
 //! Tables whose loads wait a moment before they begin: their last copies are being made.
 //!
 //! In memory of the leader only. A leader that goes takes its holds along, and a load that began beside one only makes the
-//! exchange of replicas wait (`meta::apply::drain`).
+//! exchange of replicas wait (`meta::apply::decommission`).
 
 use coffer_proto::ids::TableId;
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@
 //! round copies what is new, then lets no load into its tables begin for a moment, waits for those that are open, copies
 //! once more, which now takes little, and tries again. A round that still fails is tried again later. Nothing is removed
 //! from a backend that leaves: it goes with its data when neither the catalog, nor the recycle bin, nor a job refers to it.
-//! What a backend that was dead, or that stays after all, has too many is removed by `backends::surplus`.
+//! What a backend that was dead, or that stays after all, has too many is removed by `backends::redundant_replicas`.
 //!
 //! Nothing here is durable. A crash before the entry leaves a copy that nobody reads: the next round on that backend takes
 //! from it what it can use. A crash after it leaves nothing to do. A new leader begins with what the catalog says; CANCEL
