@@ -68,13 +68,13 @@ pub(crate) fn align<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema
 /// A date, or a number that spells one, as `YYYYMMDDhhmmss`, so that 20240305 equals that day's midnight. Other numbers stay.
 fn datetime_digits(value: Expr, kind: &DataType, schema: &DFSchema) -> Result<Expr> {
     let number = |value: Expr| resolve(value, Target::Number(0), schema);
-    let digits = |value: Expr| number(resolve(value, Target::DateTime(Some(0)), schema));
+    let digits = |value: Expr, fraction: u8| number(resolve(value, Target::DateTime(Some(fraction)), schema));
     match kind {
-        DataType::Date32 => Ok(digits(value)),
-        _ if kind.is_integer() => when(digits(value.clone()).is_null(), number(value.clone())).otherwise(digits(value)),
-        _ if kind.is_decimal() => {
-            let exact = number(resolve(value.clone(), Target::DateTime(Some(MAX_FRACTION)), schema));
-            when(exact.clone().is_null(), value).otherwise(exact)
+        DataType::Date32 => Ok(digits(value, 0)),
+        // Before types are final, what looks like an integer may still get a fraction.
+        _ if kind.is_numeric() => {
+            let exact = digits(value.clone(), MAX_FRACTION);
+            when(exact.clone().is_null(), number(value)).otherwise(exact)
         }
         _ => Ok(number(value)),
     }
