@@ -106,7 +106,12 @@ impl Sql {
 
     /// Run a statement and return its rows.
     pub async fn query(&mut self, statement: &str) -> anyhow::Result<Vec<Row>> {
-        let running = tokio::time::timeout(STATEMENT_LIMIT, self.attempt(statement));
+        self.query_within(STATEMENT_LIMIT, statement).await
+    }
+
+    /// Like [`Sql::query`], with another timeout.
+    pub async fn query_within(&mut self, timeout: Duration, statement: &str) -> anyhow::Result<Vec<Row>> {
+        let running = tokio::time::timeout(timeout, self.attempt(statement));
         let ended = running.await.with_context(|| format!("no answer in time: {statement}"))?;
         ended.with_context(|| statement.to_owned())
     }
