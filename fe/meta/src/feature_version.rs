@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::state::State;
 
 /// The newest rules that this build knows.
-pub const KNOWN: u32 = COLUMN_HISTORY;
+pub const KNOWN: u32 = INCREMENTAL;
 /// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
 /// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
 /// were changed meanwhile is refused.
@@ -26,6 +26,9 @@ pub const GUARDED_CLEANING: u32 = 4;
 pub const LARGER_JOBS: u32 = 5;
 /// A widened SUM column records its earlier types, and a restore rewrites files for a table with a different column history.
 pub const COLUMN_HISTORY: u32 = 5;
+
+/// Incremental backups, the backup history and backup schedules.
+pub const INCREMENTAL: u32 = 6;
 
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
 fn since(state: &State, command: &Command) -> u32 {

@@ -1,0 +1,57 @@
+//! Backup schedules.
+
+use super::backup::Objects;
+use super::clauses::{Properties, RowFilter};
+
+/// A statement about backup schedules.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ScheduleStatement {
+    /// CREATE BACKUP SCHEDULE.
+    Create(CreateSchedule),
+    /// `ALTER BACKUP SCHEDULE name [SET] [timing] [[SET] [PROPERTIES] (...)]`, with at least one change.
+    Alter { name: String, timing: Option<ScheduleTiming>, properties: Properties },
+    /// PAUSE BACKUP SCHEDULE name.
+    Pause { name: String },
+    /// RESUME BACKUP SCHEDULE name.
+    Resume { name: String },
+    /// RUN BACKUP SCHEDULE name.
+    Run { name: String },
+    /// DROP BACKUP SCHEDULE [IF EXISTS] name.
+    Drop { name: String, if_exists: bool },
+    /// SHOW BACKUP SCHEDULES [LIKE ... | WHERE ...].
+    Show { filter: RowFilter },
+    /// SHOW CREATE BACKUP SCHEDULE name.
+    ShowCreate { name: String },
+}
+
+/// `CREATE BACKUP SCHEDULE [IF NOT EXISTS] name FOR {DATABASE db | ALL DATABASES} TO repo [objects] timing [PROPERTIES (...)]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CreateSchedule {
+    pub name: String,
+    pub if_not_exists: bool,
+    /// `None` for ALL DATABASES.
+    pub database: Option<String>,
+    pub repository: String,
+    pub objects: Objects,
+    pub timing: ScheduleTiming,
+    pub properties: Properties,
+}
+
+/// When a schedule runs. The parser checks only the syntax.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ScheduleTiming {
+    /// CRON "expression".
+    Cron(String),
+    /// EVERY count unit.
+    Every { count: u64, unit: ScheduleUnit },
+}
+
+/// The unit of EVERY.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScheduleUnit {
+    Second,
+    Minute,
+    Hour,
+    Day,
+    Week,
+}
