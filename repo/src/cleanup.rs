@@ -3,34 +3,60 @@
 //! The info is deleted first, so a crash never leaves a snapshot that looks complete. Packs follow, then manifest parts and
 //! the meta. The cleanup is idempotent, and [`crate::ownership`] keeps it away from other jobs' objects.
 
+use crate::collector::Collector;
 use crate::layout::{PackPrefix, SnapshotId};
+use crate::lease::Remover;
 use crate::meta::SnapshotMeta;
 use crate::ownership::{self, Owner};
 use crate::repository::Repository;
 use crate::survey::evidence_of_meta;
 use crate::writer::meta_object;
-use coffer_stdx::Result;
-use coffer_stdx::error::Context;
+use coffer_stdx::{ErrorKind, Result};
 
 impl Repository {
-    /// Remove everything of one job: its info if it got that far, all its packs (also those of backends that died before
-    /// they could report them), manifest parts and meta. No task of the job may be running any more; what one writes
-    /// later is there to be removed the next time. `meta` is what the job writes as its meta.
+    /// Removes all objects of a job, including packs that a lost backend never reported. It writes nothing, so it works on
+    /// full storage. `meta` is what the job writes as its meta. Use [`Repository::withdraw`] if the job tried to commit.
     pub async fn delete_leftovers(&self, snapshot: &SnapshotId, packs: &PackPrefix, meta: &SnapshotMeta) -> Result<()> {
         let folder = self.survey(snapshot).await?;
-        let mut job = evidence_of_meta(meta);
-        job.jobs = [*packs].into();
-        job.names.insert(meta_object(snapshot, meta)?.name());
-        let (mut roots, mut rest) = (Vec::new(), Vec::new());
-        for found in ownership::decide(&folder, Owner::Job(job)).objects {
-            let paths = if found.is_root() { &mut roots } else { &mut rest };
-            paths.push(self.layout.snapshot_object(snapshot.label(), &found.object.name()));
-        }
-        self.delete_all(roots).await?;
-        let path = self.layout.job_packs(packs);
-        self.store.delete(&path, true).await.context(|| format!("delete packs below '{path}'"))?;
-        self.delete_all(rest).await?;
+        let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
+        self.delete_infos(snapshot, &owned).await?;
+        self.delete(self.layout.job_packs(packs), true).await?;
+        let paths = owned.objects.iter().map(|found| self.layout.path_of(snapshot, &found.object)).collect();
+        self.delete_all(paths).await?;
         // Deletes on an unmounted file system appear to succeed.
         self.check_there().await
     }
+
+    /// Like [`Repository::delete_leftovers`], for a job whose info may have been visible. Another backup may have taken it
+    /// as a base, so referenced packs stay.
+    pub async fn withdraw(
+        &self,
+        snapshot: &SnapshotId,
+        packs: &PackPrefix,
+        meta: &SnapshotMeta,
+        remover: &Remover,
+    ) -> Result<()> {
+        let folder = self.survey(snapshot).await?;
+        let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
+        self.delete_infos(snapshot, &owned).await?;
+        let mut garbage = self.garbage_of(snapshot, &owned).await?;
+        let mut collector = Collector::new(self, remover);
+        let scan = collector.scan().await?;
+        collector.mark(&scan, &mut garbage).await?;
+        match collector.sweep(&mut garbage).await {
+            // The job filled the storage. Its parts and meta make room for the deletion intent.
+            Err(error) if error.kind() == ErrorKind::NoSpace => {
+                self.delete_all(garbage.paths(&self.layout, |_| true)).await?;
+                collector.sweep(&mut garbage).await
+            }
+            swept => swept,
+        }
+    }
+}
+
+fn owner(snapshot: &SnapshotId, packs: &PackPrefix, meta: &SnapshotMeta) -> Result<Owner> {
+    let mut job = evidence_of_meta(meta);
+    job.jobs = [*packs].into();
+    job.names.insert(meta_object(snapshot, meta)?.name());
+    Ok(Owner::Job(job))
 }

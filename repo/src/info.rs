@@ -1,7 +1,7 @@
 //! `__repo_info` (what a repository is) and `__info_` (what a snapshot is, and the commit of it). JSON, UTF-8.
 
 use crate::checksum::Checksum;
-use crate::layout::PackPrefix;
+use crate::layout::{PackPrefix, SnapshotId};
 use crate::{FORMAT_VERSION, check_version};
 use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -192,9 +192,9 @@ impl SnapshotInfo {
         check_json(self, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", self.label))
     }
 
-    pub(crate) fn encode(&self, repository_name: Option<&str>) -> Result<Vec<u8>> {
-        let stored = StoredInfo { info: self, repository_name: repository_name.map(str::to_owned) };
-        to_json_within(&stored, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", self.label))
+    /// Its label and timestamp.
+    pub fn id(&self) -> Result<SnapshotId> {
+        SnapshotId::new(&self.label, &self.timestamp)
     }
 
     /// Whether it was written by the job that draws its packs under `prefix`.
@@ -208,9 +208,40 @@ impl SnapshotInfo {
 pub(crate) struct StoredInfo<T> {
     #[serde(flatten)]
     pub(crate) info: T,
-    /// The repository's name in the cluster that made the backup. Older snapshots do not record it.
+    #[serde(flatten)]
+    pub(crate) origin: Origin,
+    /// The share of `totals.bytes` that is in other jobs' packs.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) reused_bytes: u64,
+}
+
+/// How a snapshot was requested. Older snapshots record none of this.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// The repository's name in the cluster that made the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) repository_name: Option<String>,
+    pub repository_name: Option<String>,
+    /// Whether `"type" = "incremental"` was set.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub incremental: bool,
+    /// The schedule that started the backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleTag>,
+}
+
+/// Marks a snapshot as subject to a schedule's retention.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduleTag {
+    /// Random, drawn when the schedule was created.
+    pub id: String,
+    /// The schedule's name.
+    pub name: String,
+    /// Grows with each run, even if the clock goes back.
+    pub sequence: u64,
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// `__drop_`: what DROP SNAPSHOT needs to resume after a crash.
@@ -224,6 +255,9 @@ pub(crate) struct DropMarker {
     /// Objects of the snapshot that reference no pack under these prefixes.
     #[serde(default)]
     pub(crate) objects: BTreeSet<String>,
+    /// Keeps the markers of concurrent drops apart. Coffer 0.1.0 writes none.
+    #[serde(default)]
+    pub(crate) nonce: Option<PackPrefix>,
 }
 
 /// The smallest thing that every JSON object here has: read first, so that a newer format is refused as such and not

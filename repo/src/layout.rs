@@ -8,6 +8,9 @@
 //!   __ss_<label>/__meta_<timestamp>.<b3>
 //!   __ss_<label>/__info_<timestamp>.<b3>           written last
 //!   __ss_<label>/__drop_<timestamp>.<b3>           only while the snapshot is being dropped
+//!   leases/<name>                                  only while a job runs
+//!   deleting/<b3>                                  only while objects are being deleted
+//!   holds/<label>/<timestamp>
 //! ```
 //!
 //! `<prefix>` is a random number drawn once per backup job. So all packs of a job, those of a backend that died before
@@ -19,7 +22,9 @@ use crate::checksum::{Checksum, parse_hex, write_hex};
 use coffer_stdx::{Error, Result};
 use coffer_store::path::MAX_SEGMENT_BYTES;
 use coffer_table::name::is_name_char;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 const ROOT_PREFIX: &str = "__coffer_repository_";
@@ -31,6 +36,8 @@ const MANIFEST_PREFIX: &str = "__manifest_";
 const META_PREFIX: &str = "__meta_";
 const INFO_PREFIX: &str = "__info_";
 const DROP_PREFIX: &str = "__drop_";
+/// The part number that marks a guard; see `guard`.
+pub(crate) const GUARD_PART: u32 = u32::MAX;
 
 /// Longest repository name, bytes of UTF-8: what fits in a folder name.
 pub const MAX_NAME_BYTES: usize = MAX_SEGMENT_BYTES - ROOT_PREFIX.len();
@@ -103,10 +110,25 @@ fn civil(days: u64) -> (u64, u64, u64) {
 }
 
 /// A snapshot: its label and when it was taken. Both are checked.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "UncheckedId")]
 pub struct SnapshotId {
     label: String,
     timestamp: String,
+}
+
+#[derive(Deserialize)]
+struct UncheckedId {
+    label: String,
+    timestamp: String,
+}
+
+impl TryFrom<UncheckedId> for SnapshotId {
+    type Error = Error;
+
+    fn try_from(id: UncheckedId) -> Result<SnapshotId> {
+        SnapshotId::new(&id.label, &id.timestamp)
+    }
 }
 
 impl SnapshotId {
@@ -149,6 +171,12 @@ impl PackPrefix {
     /// For a new job.
     pub fn random() -> PackPrefix {
         PackPrefix(random().to_be_bytes())
+    }
+
+    /// Every possible id of this job's packs.
+    pub(crate) fn pack_ids(self) -> RangeInclusive<PackId> {
+        let first = u128::from(u64::from_be_bytes(self.0)) << 64;
+        PackId(first.to_be_bytes())..=PackId((first | u128::from(u64::MAX)).to_be_bytes())
     }
 }
 
@@ -230,6 +258,26 @@ impl fmt::Debug for PackId {
     }
 }
 
+/// Stores an id as its hexadecimal text.
+macro_rules! serde_as_text {
+    ($name:ident) => {
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<$name, D::Error> {
+                String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
+serde_as_text!(PackPrefix);
+serde_as_text!(PackId);
+
 /// An object in the folder of a snapshot label.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotObject {
@@ -255,6 +303,14 @@ pub enum ObjectKind {
 }
 
 impl SnapshotObject {
+    pub(crate) fn is_guard(&self) -> bool {
+        self.kind == ObjectKind::Manifest(GUARD_PART)
+    }
+
+    pub(crate) fn is_part(&self) -> bool {
+        matches!(self.kind, ObjectKind::Manifest(_)) && !self.is_guard()
+    }
+
     /// Its file name.
     pub fn name(&self) -> String {
         let (timestamp, checksum) = (&self.timestamp, self.checksum);
@@ -335,6 +391,43 @@ impl Layout {
     /// The folder with all packs of one job.
     pub fn job_packs(&self, prefix: &PackPrefix) -> String {
         format!("{}/{PACKS}/{prefix}", self.root)
+    }
+
+    pub(crate) fn packs(&self) -> String {
+        format!("{}/{PACKS}", self.root)
+    }
+
+    pub(crate) fn leases(&self) -> String {
+        format!("{}/leases", self.root)
+    }
+
+    pub(crate) fn lease(&self, name: &str) -> String {
+        format!("{}/{name}", self.leases())
+    }
+
+    pub(crate) fn intents(&self) -> String {
+        format!("{}/deleting", self.root)
+    }
+
+    pub(crate) fn intent(&self, checksum: &Checksum) -> String {
+        format!("{}/{checksum}", self.intents())
+    }
+
+    pub(crate) fn holds(&self) -> String {
+        format!("{}/holds", self.root)
+    }
+
+    pub(crate) fn hold(&self, snapshot: &SnapshotId) -> String {
+        format!("{}/{}/{}", self.holds(), snapshot.label, snapshot.timestamp)
+    }
+
+    pub(crate) fn parse_hold(&self, path: &str) -> Option<SnapshotId> {
+        let (label, timestamp) = path.strip_prefix(&self.holds())?.strip_prefix('/')?.split_once('/')?;
+        SnapshotId::new(label, timestamp).ok()
+    }
+
+    pub(crate) fn path_of(&self, snapshot: &SnapshotId, object: &SnapshotObject) -> String {
+        self.snapshot_object(&snapshot.label, &object.name())
     }
 
     /// The folder of a label.

@@ -16,40 +16,59 @@
 //! their own name, pack trailers and `__repo_info` against one inside.
 //!
 //! Modules, bottom to top: `checksum`, `layout` | `pack`, `plan`, `body` | `manifest`, `manifest_reader` |
-//! `meta`, `info`, `ownership` | `repository`, `snapshots`, `writer`, `survey`, `removal`, `cleanup`, `wipe`.
+//! `meta`, `info`, `ownership`, `reuse` | `repository`, `objects`, `snapshots`, `writer`, `survey` | `lease`, `intent`, `guard`,
+//! `hold`, `summary` | `references`, `base`, `commit` | `garbage`, `collector` | `removal`, `cleanup`, `prune`, `wipe`.
 
+mod base;
 pub mod body;
 pub mod checksum;
 mod cleanup;
+mod collector;
+mod commit;
+mod garbage;
+mod guard;
+mod hold;
 pub mod info;
+mod intent;
 pub mod layout;
+mod lease;
 pub mod manifest;
 pub mod manifest_reader;
 pub mod meta;
+mod objects;
 mod ownership;
 pub mod pack;
 pub mod places;
 pub mod plan;
+mod prune;
+mod references;
 mod removal;
 pub mod repository;
+pub mod reuse;
 pub mod snapshots;
+mod summary;
 mod survey;
 mod wipe;
 mod writer;
 
+pub use base::{BaseIndex, BasePart};
 pub use body::{PackBody, PackFile};
 pub use checksum::Checksum;
 pub use info::{
-    Content, ManifestRef, MetaRef, PartitionSummary, RepositoryInfo, SnapshotInfo, TableSummary, Totals, ViewSummary,
+    Content, ManifestRef, MetaRef, Origin, PartitionSummary, RepositoryInfo, ScheduleTag, SnapshotInfo, TableSummary,
+    Totals, ViewSummary,
 };
 pub use layout::{Layout, PackId, PackPrefix, SnapshotId};
+pub use lease::{Lease, NewSnapshot, Remover};
 pub use manifest::{DeleteRecord, FileRecord, ManifestWriter, RowsetRecord, TabletRecord, WrittenPart};
 pub use manifest_reader::ManifestReader;
 pub use meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
 pub use places::repositories_at;
+pub use prune::{PruneItem, PruneReport};
 pub use removal::Removed;
 pub use repository::{Opened, Repository};
 pub use snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
+pub use summary::{Listed, SnapshotSummary};
 
 /// The version of everything written here but snapshots that need [`SNAPSHOT_VERSION`]. Readers take this and older ones,
 /// and refuse newer ones by name.

@@ -3,7 +3,7 @@
 //! ```text
 //! header  16  magic "CFRMANI\n", u32 version, u32 zero
 //! records     each: u32 length (little endian), then a protobuf message `Record` of that length:
-//!             message Record { oneof kind { Head head = 1; TabletRecord tablet = 2; End end = 3; } }
+//!             message Record { oneof kind { Head head = 1; TabletRecord tablet = 2; End end = 3; } string pack_prefix = 4; }
 //!             first Head, then tablets, last End; nothing after it
 //! ```
 //!
@@ -13,7 +13,7 @@
 
 use crate::FORMAT_VERSION;
 use crate::checksum::Checksum;
-use crate::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject};
+use crate::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use prost::Message;
@@ -31,6 +31,9 @@ pub const MAX_RECORD_BYTES: usize = 16 << 20;
 pub(crate) struct Record {
     #[prost(oneof = "RecordKind", tags = "1, 2, 3")]
     pub(crate) kind: Option<RecordKind>,
+    /// In the first record: the job that wrote the part. Empty in older parts.
+    #[prost(string, tag = "4")]
+    pub(crate) pack_prefix: String,
 }
 
 /// What a record is.
@@ -211,6 +214,15 @@ pub struct ManifestWriter<W> {
 impl<W: Write> ManifestWriter<W> {
     /// Start part `part` of `snapshot`. `out` should be buffered.
     pub fn new(out: W, snapshot: &SnapshotId, part: u32) -> Result<ManifestWriter<W>> {
+        ManifestWriter::start(out, snapshot, part, String::new())
+    }
+
+    /// Like [`ManifestWriter::new`], and records the writing job. Required for a part that references other jobs' packs.
+    pub fn for_job(out: W, snapshot: &SnapshotId, part: u32, job: PackPrefix) -> Result<ManifestWriter<W>> {
+        ManifestWriter::start(out, snapshot, part, job.to_string())
+    }
+
+    fn start(out: W, snapshot: &SnapshotId, part: u32, pack_prefix: String) -> Result<ManifestWriter<W>> {
         let mut writer = ManifestWriter {
             out,
             snapshot: snapshot.clone(),
@@ -225,7 +237,7 @@ impl<W: Write> ManifestWriter<W> {
         header.extend_from_slice(&[0; 4]);
         writer.write(&header)?;
         let head = Head { label: snapshot.label().to_owned(), timestamp: snapshot.timestamp().to_owned(), part };
-        writer.record(RecordKind::Head(head))?;
+        writer.frame(Record { kind: Some(RecordKind::Head(head)), pack_prefix })?;
         Ok(writer)
     }
 
@@ -249,7 +261,10 @@ impl<W: Write> ManifestWriter<W> {
     }
 
     fn record(&mut self, kind: RecordKind) -> Result<()> {
-        let record = Record { kind: Some(kind) };
+        self.frame(Record { kind: Some(kind), pack_prefix: String::new() })
+    }
+
+    fn frame(&mut self, record: Record) -> Result<()> {
         let length = record.encoded_len();
         if length > MAX_RECORD_BYTES {
             let tablet = match record.kind {

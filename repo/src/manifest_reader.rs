@@ -5,7 +5,7 @@
 
 use crate::check_version;
 use crate::checksum::Checksum;
-use crate::layout::{ObjectKind, SnapshotId, SnapshotObject, checksum_in};
+use crate::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
 use crate::manifest::{End, HEADER_BYTES, MAGIC, MAX_RECORD_BYTES, Record, RecordKind, TabletRecord};
 use bytes::{Buf, Bytes, BytesMut};
 use coffer_stdx::error::Context;
@@ -24,6 +24,7 @@ pub struct ManifestReader {
     hasher: blake3::Hasher,
     counts: End,
     state: State,
+    job: Option<PackPrefix>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +56,7 @@ impl ManifestReader {
             hasher: blake3::Hasher::new(),
             counts: End::default(),
             state: State::Start,
+            job: None,
         })
     }
 
@@ -79,6 +81,11 @@ impl ManifestReader {
     /// What was read; complete after [`ManifestReader::next`] gave `None`.
     pub fn counts(&self) -> End {
         self.counts
+    }
+
+    /// The job that wrote the part, if the part records it.
+    pub(crate) fn job(&self) -> Option<PackPrefix> {
+        self.job
     }
 
     async fn start(&mut self) -> Result<()> {
@@ -123,8 +130,13 @@ impl ManifestReader {
         }
         let bytes = self.take(length).await?;
         match Record::decode(bytes) {
-            Ok(Record { kind: Some(kind) }) => Ok(kind),
-            Ok(Record { kind: None }) => Err(self.corrupt("has a record of unknown kind")),
+            Ok(Record { kind: Some(kind), pack_prefix }) => {
+                if self.state == State::Start {
+                    self.job = pack_prefix.parse().ok();
+                }
+                Ok(kind)
+            }
+            Ok(Record { kind: None, .. }) => Err(self.corrupt("has a record of unknown kind")),
             Err(error) => Err(self.corrupt(&format!("has a broken record: {error}"))),
         }
     }

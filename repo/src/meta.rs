@@ -3,7 +3,7 @@
 //! Fields that format version 1 does not know are ignored when read, so that later releases may add some; what would
 //! change the meaning of a restore needs a new format version. Ids are those of the cluster that made the backup.
 
-use crate::info::{check_json, to_json_within};
+use crate::info::{check_json, is_default, to_json_within};
 use crate::{FORMAT_VERSION, NEWEST_SNAPSHOT_VERSION, SNAPSHOT_VERSION};
 use coffer_stdx::Result;
 use coffer_table::{Column, KeyRange, Schema};
@@ -60,7 +60,7 @@ pub struct TableMeta {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub list: bool,
     /// Buckets of a new partition; 0: as the partitions there are.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub buckets: u32,
     /// HASH bucket columns; empty for RANDOM.
     #[serde(default)]
@@ -103,11 +103,6 @@ pub struct PartitionMeta {
     /// Bytes, likewise.
     #[serde(default)]
     pub bytes: u64,
-}
-
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde wants it so")]
-fn is_zero(number: &u32) -> bool {
-    *number == 0
 }
 
 /// The format version that the info and the meta of a snapshot with these tables need; of each its columns, which ALTER TABLE

@@ -1,7 +1,7 @@
 //! Decides which objects under one label and timestamp belong to a backup job. Pure.
 //!
 //! Two clusters can use the same label in the same second, so an object's name does not identify its job. Its content does:
-//! infos, metas and drop markers record the job's random pack prefix, and manifest parts reference packs under it. An object
+//! each records the job's random pack prefix, except older manifest parts, which reference packs only under it. An object
 //! is deleted only on such evidence. Cleanup after a cancelled job and DROP SNAPSHOT both call [`decide`].
 
 use crate::layout::{ObjectKind, PackId, PackPrefix, SnapshotObject};
@@ -10,8 +10,10 @@ use std::collections::BTreeSet;
 /// What an object's content says about the job that wrote it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Evidence {
-    /// Pack prefixes that it records or references.
+    /// Pack prefixes of the job that wrote it.
     pub(crate) jobs: BTreeSet<PackPrefix>,
+    /// Other jobs whose packs an info says it uses.
+    pub(crate) shared: BTreeSet<PackPrefix>,
     /// File names that an info or a drop marker lists.
     pub(crate) names: BTreeSet<String>,
     /// Tablets that a meta or a manifest part lists.
@@ -44,6 +46,12 @@ pub(crate) struct Owned<'a> {
     /// Jobs whose pack folders belong to the owner.
     pub(crate) jobs: BTreeSet<PackPrefix>,
     pub(crate) objects: Vec<&'a Surveyed>,
+}
+
+impl Owned<'_> {
+    pub(crate) fn infos(&self) -> Vec<&SnapshotObject> {
+        self.objects.iter().map(|found| &found.object).filter(|object| object.kind == ObjectKind::Info).collect()
+    }
 }
 
 impl Surveyed {
@@ -88,7 +96,7 @@ pub(crate) fn decide(folder: &[Surveyed], owner: Owner) -> Owned<'_> {
         if found.is_meta() || !jobs.is_empty() {
             return found.matches(&claim);
         }
-        // A part without files is the same object for every job that has the same tablet ids.
+        // An older part without files is the same object for every job that has the same tablet ids.
         let lists = |job: &Evidence| !tablets.is_empty() && tablets.is_subset(&job.tablets);
         (found.matches(&claim) || lists(&claim)) && !lists(&others)
     };

@@ -34,6 +34,7 @@ pub struct Repository {
     info: RepositoryInfo,
     /// Whether `__repo_info` exists.
     info_is_stored: bool,
+    pub(crate) lists_by_folder: bool,
 }
 
 impl Repository {
@@ -75,7 +76,7 @@ impl Repository {
     /// A handle that assumes the default settings and has not looked at the store.
     pub(crate) fn with_defaults(store: Arc<dyn Store>, name: &str, created_ms: u64) -> Result<Repository> {
         let info = RepositoryInfo::new(name, created_ms);
-        Ok(Repository { store, layout: Layout::new(name)?, info, info_is_stored: false })
+        Ok(Repository { store, layout: Layout::new(name)?, info, info_is_stored: false, lists_by_folder: false })
     }
 
     async fn find(store: &Arc<dyn Store>, name: &str) -> Result<Option<Repository>> {
@@ -119,6 +120,11 @@ impl Repository {
             }
             looked => looked.map(drop),
         }
+    }
+
+    /// Declares that a recursive listing costs a request per folder, as on HDFS. Only the pack folders in use are then listed.
+    pub fn listing_by_folder(self, lists_by_folder: bool) -> Repository {
+        Repository { lists_by_folder, ..self }
     }
 
     /// What `__repo_info` says.

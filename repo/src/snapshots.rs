@@ -2,13 +2,14 @@
 
 use crate::NEWEST_SNAPSHOT_VERSION;
 use crate::checksum::Checksum;
-use crate::info::{MAX_INFO_BYTES, SnapshotInfo, parse_json};
+use crate::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo, parse_json};
 use crate::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label, checksum_in};
 use crate::meta::{MAX_META_BYTES, SnapshotMeta};
+use crate::objects::Stat;
 use crate::repository::Repository;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use coffer_store::{Child, read_all};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -74,17 +75,6 @@ impl Repository {
         Ok(infos.into_iter().map(entry).collect())
     }
 
-    /// The snapshots with these labels; the infos of complete ones are read and checked. One listing for each label, and one
-    /// read for each snapshot.
-    pub async fn inspect(&self, labels: Vec<String>) -> Result<Vec<Inspected>> {
-        let repository = self.clone();
-        let of_label = move |label: String| {
-            let repository = repository.clone();
-            async move { repository.inspect_label(&label).await }.boxed()
-        };
-        self.gather(labels.into_iter().map(of_label)).await
-    }
-
     /// What all of these find, in order. A bounded number of them run at once, and are made only then: a repository may have
     /// very many labels.
     pub(crate) async fn gather<T: Send + 'static>(
@@ -113,30 +103,6 @@ impl Repository {
             .boxed()
         };
         self.gather(self.labels().await?.into_iter().map(of_label)).await
-    }
-
-    async fn inspect_label(&self, label: &str) -> Result<Vec<Inspected>> {
-        check_label(label)?;
-        let mut found = Vec::new();
-        for (timestamp, infos) in infos(self.folder(label).await?) {
-            let entry = entry(label, timestamp, &infos);
-            let damage = match &infos[..] {
-                [info] => {
-                    let snapshot = SnapshotId::new(label, &entry.timestamp)?;
-                    match self.read_info_object(&snapshot, info).await {
-                        Ok(_) => None,
-                        // Removed a moment ago.
-                        Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                        // Nobody can tell now: that is no news of this snapshot.
-                        Err(error) if error.kind().is_transient() => return Err(error),
-                        Err(error) => Some(error),
-                    }
-                }
-                _ => None,
-            };
-            found.push(Inspected { entry, damage });
-        }
-        Ok(found)
     }
 
     /// The labels that have a folder, in order. One listing, which does not walk the packs.
@@ -170,13 +136,8 @@ impl Repository {
 
     /// The info of a complete snapshot.
     pub async fn read_info(&self, snapshot: &SnapshotId) -> Result<SnapshotInfo> {
-        let infos: Vec<SnapshotObject> = self
-            .folder(snapshot.label())
-            .await?
-            .into_iter()
-            .map(|(object, _)| object)
-            .filter(|object| object.kind == ObjectKind::Info && object.timestamp == snapshot.timestamp())
-            .collect();
+        let mut infos = self.objects_of(snapshot).await?;
+        infos.retain(|object| object.kind == ObjectKind::Info);
         match infos.as_slice() {
             [] => Err(Error::not_found(format!(
                 "snapshot {snapshot} does not exist in repository '{}', or is not complete: see SHOW SNAPSHOT",
@@ -215,13 +176,22 @@ impl Repository {
         snapshot: &SnapshotId,
         object: &SnapshotObject,
     ) -> Result<SnapshotInfo> {
+        Ok(self.read_stored_info(snapshot, object).await?.info)
+    }
+
+    pub(crate) async fn read_stored_info(
+        &self,
+        snapshot: &SnapshotId,
+        object: &SnapshotObject,
+    ) -> Result<StoredInfo<SnapshotInfo>> {
         let (path, bytes) = self.read_object(snapshot.label(), object, MAX_INFO_BYTES).await?;
-        let info: SnapshotInfo = parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)?;
+        let stored: StoredInfo<SnapshotInfo> = parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)?;
+        let info = &stored.info;
         if info.label != snapshot.label() || info.timestamp != object.timestamp {
             let text = format!("'{path}' describes snapshot '{}' of {}: it was moved", info.label, info.timestamp);
             return Err(Error::corrupt(text));
         }
-        Ok(info)
+        Ok(stored)
     }
 
     /// The content of an object, checked against the BLAKE3 in its name.
@@ -239,14 +209,25 @@ impl Repository {
         Ok((path, bytes))
     }
 
-    /// Everything of ours in the folder of a label.
+    /// The objects with a snapshot's label and timestamp, except its guard.
+    pub(crate) async fn objects_of(&self, snapshot: &SnapshotId) -> Result<Vec<SnapshotObject>> {
+        let objects = self.folder(snapshot.label()).await?.into_iter().map(|(object, _)| object);
+        Ok(objects.filter(|object| object.timestamp == snapshot.timestamp()).collect())
+    }
+
+    /// The objects in the folder of a label, except guards.
     pub(crate) async fn folder(&self, label: &str) -> Result<Folder> {
+        let objects = self.listing(label).await?.into_iter().filter(|(object, _)| !object.is_guard());
+        Ok(objects.map(|(object, stat)| (object, stat.bytes)).collect())
+    }
+
+    pub(crate) async fn listing(&self, label: &str) -> Result<Vec<(SnapshotObject, Stat)>> {
         let folder = self.layout.snapshot_folder(label);
         let mut objects = self.store.list(&folder).await.context(|| format!("list '{folder}'"))?;
         let mut found = Vec::new();
         while let Some(object) = objects.try_next().await.context(|| format!("list '{folder}'"))? {
             if let Some((_, parsed)) = self.layout.parse_snapshot_object(&object.path) {
-                found.push((parsed, object.bytes));
+                found.push((parsed, Stat::from(&object)));
             }
         }
         Ok(found)
@@ -254,7 +235,7 @@ impl Repository {
 }
 
 /// The infos of a label by timestamp; one without any is incomplete.
-fn infos(folder: Folder) -> BTreeMap<String, Vec<SnapshotObject>> {
+pub(crate) fn infos(folder: Folder) -> BTreeMap<String, Vec<SnapshotObject>> {
     let mut infos: BTreeMap<String, Vec<SnapshotObject>> = BTreeMap::new();
     for (object, _) in folder {
         let of_timestamp = infos.entry(object.timestamp.clone()).or_default();
@@ -265,7 +246,7 @@ fn infos(folder: Folder) -> BTreeMap<String, Vec<SnapshotObject>> {
     infos
 }
 
-fn entry(label: &str, timestamp: String, infos: &[SnapshotObject]) -> SnapshotEntry {
+pub(crate) fn entry(label: &str, timestamp: String, infos: &[SnapshotObject]) -> SnapshotEntry {
     let status = match infos {
         [] => SnapshotStatus::Incomplete,
         [_] => SnapshotStatus::Complete,

@@ -34,7 +34,11 @@ impl Repository {
         Ok(folder)
     }
 
-    async fn survey_object(&self, snapshot: &SnapshotId, object: SnapshotObject) -> Result<Option<Surveyed>> {
+    pub(crate) async fn survey_object(
+        &self,
+        snapshot: &SnapshotId,
+        object: SnapshotObject,
+    ) -> Result<Option<Surveyed>> {
         let mut salvaged = Evidence::default();
         let read = if let ObjectKind::Manifest(_) = object.kind {
             self.evidence_of_part(snapshot, &object.name()).await.map(Some)
@@ -66,19 +70,24 @@ impl Repository {
                 evidence.packs.insert(file.pack_id()?);
             }
         }
-        evidence.jobs = evidence.packs.iter().map(PackId::prefix).collect();
+        evidence.jobs = match reader.job() {
+            Some(job) => [job].into(),
+            None => evidence.packs.iter().map(PackId::prefix).collect(),
+        };
         Ok(evidence)
     }
 }
 
 /// `None` for an info that was copied here from another snapshot.
 fn evidence_of_json(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8], path: &str) -> Result<Option<Evidence>> {
+    let mut shared = BTreeSet::new();
     let (prefixes, names) = match kind {
         ObjectKind::Info => {
             let info: SnapshotInfo = parse_json(bytes, path, NEWEST_SNAPSHOT_VERSION)?;
             if info.label != snapshot.label() || info.timestamp != snapshot.timestamp() {
                 return Ok(None);
             }
+            shared = info.shared_prefixes.iter().flatten().map(|prefix| prefix.parse()).collect::<Result<_>>()?;
             (vec![info.pack_prefix], info.manifests.into_iter().map(|part| part.name).chain([info.meta.name]).collect())
         }
         ObjectKind::Drop => {
@@ -88,7 +97,7 @@ fn evidence_of_json(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8], path:
         _ => return Ok(Some(evidence_of_meta(&parse_json(bytes, path, NEWEST_SNAPSHOT_VERSION)?))),
     };
     let jobs = prefixes.iter().map(|prefix| prefix.parse()).collect::<Result<_>>()?;
-    Ok(Some(Evidence { jobs, names, ..Evidence::default() }))
+    Ok(Some(Evidence { jobs, shared, names, ..Evidence::default() }))
 }
 
 pub(crate) fn evidence_of_meta(meta: &SnapshotMeta) -> Evidence {

@@ -1,7 +1,5 @@
 //! Deletes a whole repository, for `delete_if_exists`.
 
-use crate::NEWEST_SNAPSHOT_VERSION;
-use crate::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo, parse_json};
 use crate::layout::{SnapshotId, SnapshotObject};
 use crate::repository::Repository;
 use coffer_stdx::error::Context;
@@ -12,11 +10,18 @@ use std::sync::Arc;
 
 impl Repository {
     /// Deletes the folder of the repository `remote_name`, which the caller knows as `local_name`. Deletes nothing if a
-    /// snapshot in it was made under another name or cannot be read. Idempotent.
+    /// snapshot in it is on hold, was made under another name or cannot be read. Idempotent.
     pub async fn wipe(store: Arc<dyn Store>, remote_name: &str, local_name: &str) -> Result<()> {
         let repository = Repository::with_defaults(store, remote_name, 0)?;
         let mut checks = Vec::new();
+        let holds = repository.holds().await?;
         for (snapshot, info) in repository.all_infos().await? {
+            if holds.contains(&snapshot) {
+                return Err(Error::conflict(format!(
+                    "'{}' was not deleted because its snapshot {snapshot} is on hold. Release it with ALTER SNAPSHOT first",
+                    repository.layout.root()
+                )));
+            }
             let (repository, name) = (repository.clone(), local_name.to_owned());
             checks.push(
                 async move {
@@ -35,17 +40,16 @@ impl Repository {
     }
 
     async fn check_made_under(&self, name: &str, snapshot: &SnapshotId, info: &SnapshotObject) -> Result<()> {
-        let read = self.read_object(snapshot.label(), info, MAX_INFO_BYTES).await;
-        let stored: Result<StoredInfo<SnapshotInfo>> =
-            read.and_then(|(path, bytes)| parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION));
+        let stored = self.read_stored_info(snapshot, info).await;
         // A snapshot that records no name counts as made under the folder's.
-        let reason = match stored.map(|stored| stored.repository_name.unwrap_or_else(|| self.info().name.clone())) {
-            Ok(other) if other != name => format!("was made under the repository name '{other}'"),
-            Ok(_) => return Ok(()),
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(error) if error.kind().is_transient() => return Err(error),
-            Err(error) => format!("may belong to another repository name ({error})"),
-        };
+        let reason =
+            match stored.map(|stored| stored.origin.repository_name.unwrap_or_else(|| self.info().name.clone())) {
+                Ok(other) if other != name => format!("was made under the repository name '{other}'"),
+                Ok(_) => return Ok(()),
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+                Err(error) if error.kind().is_transient() => return Err(error),
+                Err(error) => format!("may belong to another repository name ({error})"),
+            };
         Err(Error::conflict(format!(
             "'{}' was not deleted because its snapshot {snapshot} {reason}. Use another remote_name or location, or, to \
              delete that backup permanently, run DROP SNAPSHOT first",

@@ -6,7 +6,7 @@
 
 use crate::body::{Failure, PackBody};
 use crate::checksum::Checksum;
-use crate::info::{MetaRef, SnapshotInfo, to_json};
+use crate::info::{MAX_INFO_BYTES, MetaRef, Origin, SnapshotInfo, StoredInfo, to_json, to_json_within};
 use crate::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject, checksum_in};
 use crate::meta::SnapshotMeta;
 use crate::repository::Repository;
@@ -81,8 +81,13 @@ impl Repository {
 
     /// Like [`Repository::write_info`], and records the name that the writing cluster uses for the repository.
     pub async fn write_info_as(&self, info: &SnapshotInfo, repository_name: Option<&str>) -> Result<String> {
-        let snapshot = SnapshotId::new(&info.label, &info.timestamp)?;
-        let bytes = info.encode(repository_name)?;
+        let origin = Origin { repository_name: repository_name.map(str::to_owned), ..Origin::default() };
+        self.write_stored_info(&StoredInfo { info, origin, reused_bytes: 0 }).await
+    }
+
+    pub(crate) async fn write_stored_info(&self, stored: &StoredInfo<&SnapshotInfo>) -> Result<String> {
+        let (info, snapshot) = (stored.info, stored.info.id()?);
+        let bytes = to_json_within(stored, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", info.label))?;
         let object = object(&snapshot, ObjectKind::Info, &bytes);
         let before = self.folder(&info.label).await?;
         let committed = self.committed(&snapshot, info, &before).await?;
@@ -131,6 +136,12 @@ impl Repository {
         let (body, failure) = Failure::watch(body);
         self.put(&path, body, options, &failure).await?;
         self.expect_size(&path, bytes).await
+    }
+
+    /// Writes or replaces an object that fits in memory.
+    pub(crate) async fn put_small(&self, path: &str, bytes: Vec<u8>) -> Result<()> {
+        let options = PutOptions { create_new: false, length_hint: Some(bytes.len() as u64) };
+        self.put(path, from_bytes(bytes), options, &Failure::default()).await
     }
 
     /// Put an object whose body tells in `failure` why it ended early. The error says which side failed: where the bytes
@@ -189,7 +200,7 @@ fn taken(info: &SnapshotInfo) -> Error {
 }
 
 /// Everything that an info names must be there in full before it is written.
-fn check_complete(info: &SnapshotInfo, folder: &Folder) -> Result<()> {
+pub(crate) fn check_complete(info: &SnapshotInfo, folder: &Folder) -> Result<()> {
     let sizes: HashMap<String, u64> = folder.iter().map(|(object, bytes)| (object.name(), *bytes)).collect();
     let parts = info.manifests.iter().map(|part| (&part.name, part.bytes));
     for (name, bytes) in parts.chain([(&info.meta.name, info.meta.bytes)]) {

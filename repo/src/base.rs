@@ -1,0 +1,80 @@
+//! Prepares existing snapshots for reuse by an incremental backup.
+
+use crate::info::SnapshotInfo;
+use crate::layout::{PackId, SnapshotId};
+use crate::objects::{concurrently, unless_transient};
+use crate::references::References;
+use crate::repository::Repository;
+use coffer_stdx::{ErrorKind, Result};
+use futures::FutureExt;
+use std::collections::BTreeSet;
+
+/// A pack is sparse if less than one part in this many is referenced and it wastes at least [`MIN_SPARSE_WASTE`].
+const SPARSE_RATIO: u64 = 3;
+const MIN_SPARSE_WASTE: u64 = 8 << 20;
+
+/// What the bases of a backup offer.
+#[derive(Debug, Clone, Default)]
+pub struct BaseIndex {
+    /// Their readable manifest parts.
+    pub parts: Vec<BasePart>,
+    /// Referenced packs that are missing, truncated or about to be deleted.
+    pub unusable: BTreeSet<PackId>,
+    /// Packs of which the bases reference only a small share.
+    pub sparse: BTreeSet<PackId>,
+}
+
+/// A manifest part of a base.
+#[derive(Debug, Clone)]
+pub struct BasePart {
+    /// The base.
+    pub snapshot: SnapshotId,
+    /// The file name.
+    pub name: String,
+    /// The tablets that it lists.
+    pub tablets: Vec<u64>,
+}
+
+impl Repository {
+    /// Whether a snapshot can serve as a base. Call it after writing a lease that names the snapshot.
+    pub async fn claim_base(&self, snapshot: &SnapshotId) -> Result<bool> {
+        self.put_guard(snapshot).await?;
+        match self.check_not_dropped(snapshot).await {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Conflict) => Ok(false),
+            checked => checked.map(|()| true),
+        }
+    }
+
+    /// Reads the manifests of `bases` and checks their packs. Damaged parts are left out. Writes nothing.
+    pub async fn index_bases(&self, bases: &[SnapshotInfo]) -> Result<BaseIndex> {
+        let (mut parts, mut index, mut all) = (Vec::new(), BaseIndex::default(), References::default());
+        for info in bases {
+            let id = info.id()?;
+            parts.extend(info.manifests.iter().map(|part| (id.clone(), part.name.clone())));
+        }
+        let read = concurrently(parts.clone(), |(id, name)| self.references_of(id, name).map(unless_transient).boxed());
+        let read = read.await?;
+        for ((snapshot, name), found) in parts.into_iter().zip(read) {
+            match found {
+                Ok(found) => {
+                    all.include(&found);
+                    index.parts.push(BasePart { snapshot, name, tablets: found.tablets });
+                }
+                Err(error) => tracing::warn!(%snapshot, %error, "cannot reuse a manifest part of the base"),
+            }
+        }
+        if all.packs.is_empty() {
+            return Ok(index);
+        }
+        let deletions = self.pending_deletions().await?;
+        let stored = self.packs_of(&all.jobs()).await?;
+        index.unusable = all.unusable(&deletions, &stored);
+        for (pack, usage) in &all.packs {
+            let size = stored.get(pack).map_or(0, |stat| stat.bytes);
+            if usage.bytes < size / SPARSE_RATIO && size - usage.bytes >= MIN_SPARSE_WASTE {
+                index.sparse.insert(*pack);
+            }
+        }
+        Ok(index)
+    }
+}

@@ -1,0 +1,77 @@
+//! Commits a snapshot and confirms that no concurrent DROP or PRUNE can take its objects; see [`crate::intent`].
+
+use crate::FORMAT_VERSION;
+use crate::info::{DropMarker, MAX_INFO_BYTES, Origin, SnapshotInfo, StoredInfo, parse_json};
+use crate::layout::{ObjectKind, PackPrefix, SnapshotId};
+use crate::objects::{concurrently, if_present};
+use crate::references::References;
+use crate::repository::Repository;
+use crate::writer::check_complete;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result};
+use futures::FutureExt;
+
+const ADVICE: &str = "This happens when a job is paused for longer than repository_lease_s, or when files are deleted from \
+                      outside. Run the backup again";
+
+impl Repository {
+    /// Writes the info, with `totals` and `shared_prefixes` taken from the manifests. Idempotent. Only after it succeeds may
+    /// the backup be reported as finished. After a failure the info may exist: retry, or call [`Repository::withdraw`].
+    pub async fn commit(&self, mut info: SnapshotInfo, origin: Origin, bases: &[SnapshotId]) -> Result<()> {
+        let (id, own) = (info.id()?, info.pack_prefix.parse::<PackPrefix>()?);
+        check_complete(&info, &self.folder(id.label()).await?)?;
+        let names = info.manifests.iter().map(|part| part.name.clone()).collect();
+        let mut references = References::default();
+        let parts = concurrently(names, |name| self.references_of(id.clone(), name).boxed()).await;
+        parts.context(|| format!("commit snapshot {id}"))?.iter().for_each(|part| references.include(part));
+        let shared: Vec<String> =
+            references.jobs().iter().filter(|job| **job != own).map(ToString::to_string).collect();
+        let reused_bytes =
+            references.packs.iter().filter(|(pack, _)| pack.prefix() != own).map(|(_, usage)| usage.bytes).sum();
+        // The first check keeps a broken snapshot from appearing. Only the second one is free of races.
+        self.check_references(&info, &references).await?;
+        if !shared.is_empty() {
+            self.put_guard(&id).await?;
+        }
+        (info.totals, info.shared_prefixes) = (references.totals, Some(shared));
+        self.write_stored_info(&StoredInfo { info: &info, origin, reused_bytes }).await?;
+        for base in bases {
+            self.check_no_unannounced_drop(base).await?;
+        }
+        self.check_references(&info, &references).await?;
+        check_complete(&info, &self.folder(id.label()).await?)
+    }
+
+    async fn check_references(&self, info: &SnapshotInfo, references: &References) -> Result<()> {
+        let deletions = self.pending_deletions().await?;
+        let stored = self.packs_of(&references.jobs()).await?;
+        let pack = references.unusable(&deletions, &stored).first().map(|pack| self.layout.pack(pack));
+        let lost = pack.or_else(|| {
+            let names = info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]);
+            names
+                .map(|name| self.layout.snapshot_object(&info.label, name))
+                .find(|path| deletions.objects.contains(path))
+        });
+        let Some(path) = lost else { return Ok(()) };
+        self.check_there().await?;
+        Err(Error::conflict(format!(
+            "cannot commit snapshot '{}': '{path}' is missing, truncated or being deleted. {ADVICE}",
+            info.label
+        )))
+    }
+
+    /// Coffer 0.1.0 writes no intent. A drop that it began before the base was guarded shows only in its marker.
+    async fn check_no_unannounced_drop(&self, base: &SnapshotId) -> Result<()> {
+        for object in self.objects_of(base).await? {
+            if object.kind == ObjectKind::Drop
+                && let Some((path, bytes)) = if_present(self.read_object(base.label(), &object, MAX_INFO_BYTES).await)?
+                && parse_json::<DropMarker>(&bytes, &path, FORMAT_VERSION)?.nonce.is_none()
+            {
+                return Err(Error::conflict(format!(
+                    "cannot commit the backup: an older Coffer is dropping its base, snapshot {base}. Run the backup again"
+                )));
+            }
+        }
+        Ok(())
+    }
+}

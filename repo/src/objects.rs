@@ -1,0 +1,120 @@
+//! Bounded listings, reads and deletes that several repository operations share.
+
+use crate::layout::{PackId, PackPrefix};
+use crate::repository::Repository;
+use bytes::Bytes;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::{ObjectInfo, read_all};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Requests in flight per operation.
+pub(crate) const PARALLEL: usize = 16;
+/// Most leases, holds or deletion intents.
+const MAX_SMALL_OBJECTS: usize = 1_000_000;
+/// One listing of all packs replaces a listing per job while the repository has at most this many packs per wanted job.
+const PACKS_PER_LISTING: usize = 500;
+
+/// What a listing says about an object.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stat {
+    pub(crate) bytes: u64,
+    pub(crate) modified_ms: u64,
+}
+
+impl From<&ObjectInfo> for Stat {
+    fn from(object: &ObjectInfo) -> Stat {
+        Stat { bytes: object.bytes, modified_ms: object.modified_ms }
+    }
+}
+
+pub(crate) type Packs = BTreeMap<PackId, Stat>;
+
+/// Turns `NotFound` into `None`.
+pub(crate) fn if_present<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Separates an outage, which ends the operation, from an object that cannot be read.
+pub(crate) fn unless_transient<T>(result: Result<T>) -> Result<Result<T>> {
+    match result {
+        Err(error) if error.kind().is_transient() => Err(error),
+        result => Ok(result),
+    }
+}
+
+/// Applies `request` to each item, [`PARALLEL`] at a time, and keeps the order.
+pub(crate) fn concurrently<'a, I: Send + 'a, T: Send + 'a>(
+    items: Vec<I>,
+    request: impl Fn(I) -> BoxFuture<'a, Result<T>> + Send + 'a,
+) -> BoxFuture<'a, Result<Vec<T>>> {
+    stream::iter(items).map(request).buffered(PARALLEL).try_collect().boxed()
+}
+
+impl Repository {
+    pub(crate) async fn read_small(&self, path: &str, limit: u64) -> Result<Bytes> {
+        read_all(&*self.store, path, limit).await.context(|| format!("read '{path}'"))
+    }
+
+    pub(crate) async fn exists(&self, path: &str) -> Result<bool> {
+        Ok(if_present(self.store.stat(path).await).context(|| format!("look for '{path}'"))?.is_some())
+    }
+
+    pub(crate) async fn list_small(&self, folder: &str) -> Result<Vec<ObjectInfo>> {
+        let mut listing = self.store.list(folder).await.context(|| format!("list '{folder}'"))?;
+        let mut found = Vec::new();
+        while let Some(object) = listing.try_next().await.context(|| format!("list '{folder}'"))? {
+            if found.len() == MAX_SMALL_OBJECTS {
+                return Err(Error::limit(format!(
+                    "'{folder}' has more than {MAX_SMALL_OBJECTS} objects: remove the files that Coffer did not write"
+                )));
+            }
+            found.push(object);
+        }
+        Ok(found)
+    }
+
+    pub(crate) async fn all_packs(&self) -> Result<Packs> {
+        Ok(self.packs_below(self.layout.packs(), usize::MAX).await?.unwrap_or_default())
+    }
+
+    /// The packs that these jobs wrote.
+    pub(crate) async fn packs_of(&self, jobs: &BTreeSet<PackPrefix>) -> Result<Packs> {
+        if jobs.len() > 2
+            && !self.lists_by_folder
+            && let Some(mut packs) = self.packs_below(self.layout.packs(), jobs.len() * PACKS_PER_LISTING).await?
+        {
+            packs.retain(|pack, _| jobs.contains(&pack.prefix()));
+            return Ok(packs);
+        }
+        let folders = jobs.iter().map(|job| self.layout.job_packs(job)).collect();
+        let listed = concurrently(folders, |folder| self.packs_below(folder, usize::MAX).boxed()).await?;
+        Ok(listed.into_iter().flatten().flatten().collect())
+    }
+
+    /// `None` if there are more than `limit`.
+    async fn packs_below(&self, folder: String, limit: usize) -> Result<Option<Packs>> {
+        let mut listing = self.store.list(&folder).await.context(|| format!("list '{folder}'"))?;
+        let mut packs = Packs::new();
+        while let Some(object) = listing.try_next().await.context(|| format!("list '{folder}'"))? {
+            if packs.len() == limit {
+                return Ok(None);
+            }
+            packs.extend(self.layout.parse_pack(&object.path).map(|pack| (pack, Stat::from(&object))));
+        }
+        Ok(Some(packs))
+    }
+
+    pub(crate) async fn delete_all(&self, paths: Vec<String>) -> Result<()> {
+        concurrently(paths, |path| self.delete(path, false).boxed()).await.map(drop)
+    }
+
+    pub(crate) async fn delete(&self, path: String, recursive: bool) -> Result<()> {
+        self.store.delete(&path, recursive).await.context(|| format!("delete '{path}'"))
+    }
+}

@@ -1,0 +1,104 @@
+//! Lists snapshots with the facts that SHOW SNAPSHOT, retention and RESTORE ... AS OF need.
+
+use crate::info::{Content, ScheduleTag, SnapshotInfo, StoredInfo};
+use crate::layout::{SnapshotId, check_label};
+use crate::objects::unless_transient;
+use crate::repository::Repository;
+use crate::snapshots::{Inspected, SnapshotEntry, entry, infos};
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::FutureExt;
+
+/// An info without its lists of tables and parts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotSummary {
+    /// Label and timestamp.
+    pub id: SnapshotId,
+    /// The database's name when the snapshot was taken.
+    pub database: String,
+    /// The database's id in its cluster.
+    pub database_id: u64,
+    /// The cluster that took it.
+    pub cluster_id: String,
+    /// Milliseconds since 1970 UTC.
+    pub backup_time_ms: u64,
+    /// Whether it has rows.
+    pub content: Content,
+    /// Whether an incremental backup was requested, even if there was nothing to reuse.
+    pub incremental: bool,
+    /// Bytes of the files that its job uploaded.
+    pub new_bytes: u64,
+    /// Bytes of the files that earlier jobs uploaded.
+    pub reused_bytes: u64,
+    /// The schedule that took it.
+    pub schedule: Option<ScheduleTag>,
+}
+
+/// A snapshot in a listing, complete or not.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// Label, timestamp and status.
+    pub entry: SnapshotEntry,
+    /// Present if it is complete and its info is readable.
+    pub summary: Option<SnapshotSummary>,
+    /// Why its info is not readable.
+    pub damage: Option<Error>,
+    /// Whether it is on hold.
+    pub held: bool,
+}
+
+fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummary {
+    let StoredInfo { info, origin, reused_bytes } = stored;
+    SnapshotSummary {
+        id,
+        database: info.database,
+        database_id: info.database_id,
+        cluster_id: info.cluster_id,
+        backup_time_ms: info.backup_time_ms,
+        content: info.content,
+        incremental: origin.incremental,
+        new_bytes: info.totals.bytes.saturating_sub(reused_bytes),
+        reused_bytes,
+        schedule: origin.schedule,
+    }
+}
+
+impl Repository {
+    /// The snapshots with these labels. Takes one listing of the holds, one listing per label and one read per snapshot.
+    pub async fn summaries(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
+        let (mut all, holds) = (self.list_labels(labels).await?, self.holds().await?);
+        for listed in &mut all {
+            listed.held = holds.contains(&SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?);
+        }
+        Ok(all)
+    }
+
+    /// Like [`Repository::summaries`], but reports only status and damage.
+    pub async fn inspect(&self, labels: Vec<String>) -> Result<Vec<Inspected>> {
+        let all = self.list_labels(labels).await?;
+        Ok(all.into_iter().map(|Listed { entry, damage, .. }| Inspected { entry, damage }).collect())
+    }
+
+    async fn list_labels(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
+        let repository = self.clone();
+        self.gather(labels.into_iter().map(move |label| repository.clone().list_label(label).boxed())).await
+    }
+
+    async fn list_label(self, label: String) -> Result<Vec<Listed>> {
+        check_label(&label)?;
+        let mut found = Vec::new();
+        for (timestamp, infos) in infos(self.folder(&label).await?) {
+            let id = SnapshotId::new(&label, &timestamp)?;
+            let mut listed =
+                Listed { entry: entry(&label, timestamp, &infos), summary: None, damage: None, held: false };
+            if let [info] = &infos[..] {
+                match unless_transient(self.read_stored_info(&id, info).await)? {
+                    Ok(stored) => listed.summary = Some(summarize(id, stored)),
+                    Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                    Err(error) => listed.damage = Some(error),
+                }
+            }
+            found.push(listed);
+        }
+        Ok(found)
+    }
+}
