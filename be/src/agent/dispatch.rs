@@ -77,7 +77,7 @@ pub fn lane(work: &Work) -> Lane {
         | Work::Release(_)
         | Work::Unlink(_)
         | Work::CleanTrash(_) => Lane::Tablets,
-        Work::MakeSnapshot(_) | Work::PrepareRestore(_) => Lane::Snapshots,
+        Work::MakeSnapshot(_) | Work::PrepareRestore(_) | Work::Estimate(_) => Lane::Snapshots,
         Work::Upload(_) => Lane::Uploads,
         Work::Download(_) => Lane::Downloads,
         Work::Clone(_) => Lane::Clones,
@@ -99,6 +99,7 @@ pub fn ends_first(work: &Work) -> Vec<String> {
         | Work::Activate(_)
         | Work::PrepareRestore(_)
         | Work::Upload(_)
+        | Work::Estimate(_)
         | Work::Unlink(_)
         | Work::Download(_)
         | Work::CleanTrash(_) => Vec::new(),
@@ -145,6 +146,7 @@ async fn act(ctx: &TaskContext, work: Work) -> Result<Output> {
         Work::Drop(work) => task::drop_tablets::run(ctx, work).await,
         Work::MakeSnapshot(work) => snapshot::make::run(ctx, work).await,
         Work::Upload(work) => transfer::upload::run(ctx, work).await,
+        Work::Estimate(work) => transfer::estimate::run(ctx, work).await,
         Work::Release(work) => snapshot::release::run(ctx, work).await,
         Work::Unlink(work) => snapshot::release::unlink(ctx, work).await,
         Work::PrepareRestore(work) => transfer::prepare::run(ctx, work).await,

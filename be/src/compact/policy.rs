@@ -6,8 +6,12 @@
 //! come in a bad order may leave many rowsets; from [`MANY_ROWSETS`] on, smaller ones are merged along with larger ones.
 //!
 //! Merges of the smallest class are small ([`Size`]): they take seconds at most, and go on beside larger ones.
+//!
+//! No merge crosses a boundary of the tablet. In key models, newer rowsets are also merged into the oldest one once they reach
+//! a quarter of its size, because only that frees the rows they overwrite.
 
 use crate::tablet::{Rowset, TabletMeta};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// Fewest rowsets of the smallest class that are worth a merge.
@@ -26,6 +30,9 @@ const MAX_BYTES: u64 = 1 << 30;
 const FIRST_CLASS_BYTES: u64 = 1 << 20;
 /// The class of rowsets that are too large to be merged.
 const TOO_LARGE: u32 = 5;
+
+/// A key model merges into its oldest rowset once that is at most this many times as large as the newer ones together.
+const BASE_MERGE_RATIO: u64 = 4;
 
 /// How much a merge takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,18 +59,43 @@ pub(crate) fn choose(meta: &TabletMeta, merging: &[(u64, u64)], size: Size) -> O
     let class = |rowset: &Rowset| if busy(rowset) { TOO_LARGE } else { class_of(rowset) };
     let classes: Vec<u32> = meta.rowsets.iter().map(class).collect();
     let many = classes.iter().filter(|class| **class < TOO_LARGE).count() >= MANY_ROWSETS;
-    size.classes().find_map(|class| {
-        let mut from = 0;
-        while from < classes.len() {
-            let to = from + classes[from..].iter().take_while(|other| **other <= class).count();
-            let found = within(&meta.rowsets, &classes, (class, many), from..to);
-            if found.is_some() {
-                return found;
-            }
-            from = to + 1;
-        }
-        None
+    let segments = between_boundaries(meta);
+    let base = segments.first().filter(|_| size == Size::Large).and_then(|oldest| base_merge(meta, oldest.end));
+    base.filter(|window| !meta.rowsets[window.clone()].iter().any(busy)).or_else(|| {
+        size.classes().find_map(|class| {
+            segments.iter().find_map(|segment| {
+                let mut from = segment.start;
+                while from < segment.end {
+                    let to = from + classes[from..segment.end].iter().take_while(|other| **other <= class).count();
+                    let found = within(&meta.rowsets, &classes, (class, many), from..to);
+                    if found.is_some() {
+                        return found;
+                    }
+                    from = to + 1;
+                }
+                None
+            })
+        })
     })
+}
+
+/// The runs of rowsets that no boundary separates, by position.
+fn between_boundaries(meta: &TabletMeta) -> Vec<Range<usize>> {
+    let mut cuts = BTreeSet::from([0, meta.rowsets.len()]);
+    for boundary in &meta.boundaries {
+        // An empty rowset can grow across a boundary. It then stays apart from both sides.
+        cuts.insert(meta.rowsets.partition_point(|rowset| rowset.to <= *boundary));
+        cuts.insert(meta.rowsets.partition_point(|rowset| rowset.from <= *boundary));
+    }
+    cuts.iter().zip(cuts.iter().skip(1)).map(|(start, end)| *start..*end).collect()
+}
+
+/// The oldest rowset with rows and its successors before position `end`, if they may overwrite enough of it.
+fn base_merge(meta: &TabletMeta, end: usize) -> Option<Range<usize>> {
+    let first = meta.rowsets[..end].iter().position(|rowset| !rowset.files.is_empty())?;
+    let window = fitting(&meta.rowsets, first..end, SAME_CLASS).filter(|_| !meta.schema.model.is_duplicate())?;
+    let (oldest, all) = (size(&meta.rowsets[first]), meta.rowsets[window.clone()].iter().map(size).sum::<u64>());
+    (all >= FIRST_CLASS_BYTES && (all - oldest) * BASE_MERGE_RATIO >= oldest).then_some(window)
 }
 
 /// What to merge of neighbours of which none is above `class`.

@@ -40,6 +40,9 @@ pub struct TabletMeta {
     /// Which rows of older rowsets are gone, by version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deletes: Vec<Deletion>,
+    /// Versions that compaction does not merge with later ones. Advisory: losing them only makes a backup larger.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub boundaries: Vec<u64>,
 }
 
 /// A DELETE: rows of rowsets that end before its version and match are gone.
@@ -99,6 +102,7 @@ impl TabletMeta {
             version: FIRST_VERSION,
             rowsets: Vec::new(),
             deletes: Vec::new(),
+            boundaries: Vec::new(),
         }
     }
 

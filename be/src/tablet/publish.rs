@@ -47,6 +47,9 @@ pub struct PublishTablet {
     pub rows_expected: bool,
 }
 
+/// Compaction boundaries by partition.
+type Boundaries = BTreeMap<u64, Vec<u64>>;
+
 /// A tablet whose new meta is ready to be written.
 struct Step {
     tablet_id: u64,
@@ -57,12 +60,17 @@ struct Step {
 enum Planned {
     /// Nothing to do: the version is here.
     Done,
-    Step(Arc<Disk>, Step),
+    Step(Arc<Disk>, Box<Step>),
 }
 
 impl TabletStore {
     /// Publish. Returns the tablets that could not be; all others are durable at their version.
     pub fn publish(&self, publish: &Publish) -> Vec<(u64, Error)> {
+        self.publish_with_boundaries(publish, &Boundaries::new())
+    }
+
+    /// Like [`TabletStore::publish`], and replaces the tablets' compaction boundaries.
+    pub(crate) fn publish_with_boundaries(&self, publish: &Publish, boundaries: &Boundaries) -> Vec<(u64, Error)> {
         let _one_at_a_time = sync::lock(self.publishing());
         let mut failures = Vec::new();
         let mut done = Vec::new();
@@ -70,8 +78,9 @@ impl TabletStore {
         for tablet in &publish.tablets {
             match self.plan(publish, tablet) {
                 Ok(Planned::Done) => done.push(tablet.tablet_id),
-                Ok(Planned::Step(disk, step)) => {
-                    disks.entry(disk.root().to_owned()).or_insert_with(|| (disk, Vec::new())).1.push(step);
+                Ok(Planned::Step(disk, mut step)) => {
+                    step.meta.boundaries = boundaries.get(&tablet.partition_id).cloned().unwrap_or_default();
+                    disks.entry(disk.root().to_owned()).or_insert_with(|| (disk, Vec::new())).1.push(*step);
                 }
                 Err(error) => failures.push((tablet.tablet_id, error)),
             }
@@ -132,7 +141,7 @@ impl TabletStore {
         if publish.schema.past.changes > meta.schema.past.changes {
             meta.schema = publish.schema.clone();
         }
-        Ok(Planned::Step(disk, Step { tablet_id: wanted.tablet_id, tablet, meta }))
+        Ok(Planned::Step(disk, Box::new(Step { tablet_id: wanted.tablet_id, tablet, meta })))
     }
 
     fn publish_on(&self, disk: &Arc<Disk>, steps: Vec<Step>) -> Result<()> {

@@ -30,9 +30,10 @@ pub async fn run(ctx: &TaskContext, work: v1::PublishVersion) -> Result<Output> 
         delete,
         tablets: work.tablets.iter().map(tablet).collect(),
     };
+    let boundaries = work.boundaries.into_iter().map(|(partition, found)| (partition, found.versions)).collect();
     let store = ctx.store.clone();
     let (failures, stats) = blocking(move || {
-        let failures = store.publish(&publish);
+        let failures = store.publish_with_boundaries(&publish, &boundaries);
         if work.missed_transaction != 0
             && let Err(error) = store.discard(&[work.missed_transaction])
         {

@@ -342,6 +342,7 @@ fn new_meta(target: &v1::RestoreTablet, schema: Schema, record: &TabletRecord) -
         version: target.version,
         rowsets: record.rowsets.iter().map(rowset).collect::<Result<_>>()?,
         deletes: record.deletes.iter().map(deletion).collect::<Result<_>>()?,
+        boundaries: Vec::new(),
     };
     meta.check()?;
     Ok(meta)

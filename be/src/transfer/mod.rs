@@ -4,7 +4,9 @@
 //! tablet that is in force, except that `activate` puts new ones there.
 
 pub mod activate;
+mod base;
 pub mod download;
+pub mod estimate;
 mod limits;
 mod notes;
 pub mod plan;

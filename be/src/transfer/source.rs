@@ -1,12 +1,14 @@
 //! Snapshots of a job as upload tasks see them: which files, where on disk, and what the manifest will say of each.
 
-use crate::snapshot::bundle::{TabletSnapshot, bundles};
-use crate::tablet::{DataFile, Deletion, Rowset, TabletStore};
+use crate::snapshot::bundle::{Size, TabletSnapshot, bundles};
+use crate::tablet::{DataFile, Deletion, Rowset, TabletMeta, TabletStore};
+use crate::transfer::base::Bases;
 use bytes::Bytes;
-use coffer_repo::{Checksum, DeleteRecord, FileRecord, PackFile, PackId, RowsetRecord, TabletRecord};
+use coffer_repo::plan::PackPlan;
+use coffer_repo::{Checksum, DeleteRecord, FileRecord, PackFile, PackId, RowsetRecord, TabletRecord, reuse};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// One tablet's snapshot.
 #[derive(Debug)]
@@ -15,6 +17,8 @@ pub(super) struct Source {
     snapshot: TabletSnapshot,
     /// What the manifest says; where the blobs are is filled in while they are uploaded.
     pub(super) record: TabletRecord,
+    /// Tablets that age out on different turns get different packs, so that each pack is freed as a whole.
+    turn: Option<u64>,
 }
 
 /// A file in a list of sources.
@@ -40,20 +44,38 @@ pub(super) fn find(store: &TabletStore, job: u64, tablets: &[u64]) -> Result<Vec
 }
 
 impl Source {
-    /// Read the meta of a snapshot. Blocking.
-    pub(super) fn load(snapshot: TabletSnapshot) -> Result<Source> {
+    /// Reads the meta of a snapshot and, in an incremental backup, plans what to reuse. Blocking.
+    pub(super) fn load(snapshot: TabletSnapshot, bases: Option<&Bases>) -> Result<Source> {
         let meta = snapshot.meta()?;
-        let record = TabletRecord {
-            tablet_id: meta.tablet_id,
-            table_id: meta.table_id,
-            partition_id: meta.partition_id,
-            version: meta.version,
-            rows: meta.rows(),
-            rowsets: meta.rowsets.iter().map(rowset_record).collect::<Result<_>>()?,
-            deletes: meta.deletes.iter().map(delete_record).collect::<Result<_>>()?,
-        };
-        Ok(Source { snapshot, record })
+        let may_age = bases.is_some() && !meta.schema.model.is_duplicate() && meta.bytes() >= reuse::MIN_WASTE_BYTES;
+        Ok(Source { snapshot, record: plan(&meta, bases)?, turn: may_age.then(|| reuse::turn_of(meta.tablet_id)) })
     }
+}
+
+/// The manifest record of a tablet. Files that must be uploaded have no location yet. Blocking.
+pub(super) fn plan(meta: &TabletMeta, bases: Option<&Bases>) -> Result<TabletRecord> {
+    let record = TabletRecord {
+        tablet_id: meta.tablet_id,
+        table_id: meta.table_id,
+        partition_id: meta.partition_id,
+        version: meta.version,
+        rows: meta.rows(),
+        rowsets: meta.rowsets.iter().map(rowset_record).collect::<Result<_>>()?,
+        deletes: meta.deletes.iter().map(delete_record).collect::<Result<_>>()?,
+    };
+    match bases {
+        Some(bases) => bases.apply(record),
+        None => Ok(record),
+    }
+}
+
+/// The files of a planned record that must be uploaded.
+pub(super) fn new_size(record: &TabletRecord) -> Size {
+    let mut size = Size::default();
+    for file in record.files().filter(|file| reuse::is_new(file)) {
+        size += Size { files: 1, bytes: file.length, rows: file.rows };
+    }
+    size
 }
 
 fn delete_record(delete: &Deletion) -> Result<DeleteRecord> {
@@ -82,16 +104,22 @@ fn rowset_record(rowset: &Rowset) -> Result<RowsetRecord> {
     })
 }
 
-/// All files of all sources, in order.
-pub(super) fn files(sources: &[Source]) -> Vec<FileAt> {
-    let mut files = Vec::new();
+/// The files to upload, grouped into packs of about `target` bytes.
+pub(super) fn packs(sources: &[Source], target: u64) -> Vec<Vec<FileAt>> {
+    let mut by_turn: BTreeMap<Option<u64>, Vec<FileAt>> = BTreeMap::new();
     for (tablet, source) in sources.iter().enumerate() {
         for (rowset, record) in source.record.rowsets.iter().enumerate() {
             let at = |file| FileAt { tablet: tablet as u32, rowset: rowset as u32, file: file as u32 };
-            files.extend((0..record.files.len()).map(at));
+            let new = (0..record.files.len()).filter(|file| reuse::is_new(&record.files[*file]));
+            by_turn.entry(source.turn).or_default().extend(new.map(at));
         }
     }
-    files
+    let mut packs = Vec::new();
+    for files in by_turn.values() {
+        let plan = PackPlan::new(files.iter().map(|at| record(sources, *at).length), target);
+        packs.extend(plan.packs.iter().map(|pack| pack.iter().map(|index| files[*index]).collect()));
+    }
+    packs
 }
 
 /// The record of a file.

@@ -113,6 +113,7 @@ impl Backend {
             tablet_ids: tablets.to_vec(),
             pack_target_bytes: 2_000,
             pack_prefix: PREFIX.to_owned(),
+            reuse: None,
         }
     }
 

@@ -11,6 +11,7 @@
 use crate::snapshot::bundle::{Size, TabletSnapshot};
 use crate::sync;
 use crate::task::context::{ProgressSink, TaskContext};
+use crate::transfer::base::Bases;
 use crate::transfer::limits::{FILES_PER_BATCH, ON_THE_WAY_BYTES, PACK_SLOTS, PACKS_PER_TASK};
 use crate::transfer::notes::{self, Notes};
 use crate::transfer::source::{self, FileAt, Source};
@@ -18,7 +19,6 @@ use crate::transfer::{RunId, blocking, open, or_cancelled};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
 use coffer_repo::body::{entries, packed_bytes};
-use coffer_repo::plan::PackPlan;
 use coffer_repo::{
     Checksum, ManifestWriter, PackBody, PackFile, PackId, PackPrefix, Repository, SnapshotId, WrittenPart,
 };
@@ -55,6 +55,7 @@ pub(super) async fn upload(
     let uploader = Uploader {
         ctx,
         job: work.job_id,
+        bases: Bases::read(&ctx.store, &repository, work.reuse.as_ref()).await?,
         repository,
         snapshot,
         part: work.part,
@@ -66,7 +67,7 @@ pub(super) async fn upload(
         },
         notes: Notes::read(local.notes.clone()).await,
     };
-    let (written, packs) = uploader.tablets(&work.tablet_ids, &local.spool).await?;
+    let Sent { written, packs, new_bytes } = uploader.tablets(&work.tablet_ids, &local.spool).await?;
     uploader.manifest(&written, &local.spool).await?;
     uploader.check(&written, &packs).await?;
     let packs = packs.len() as u64;
@@ -80,9 +81,10 @@ pub(super) async fn upload(
         bytes: counts.bytes,
         packs,
         rows: counts.rows,
+        reused_bytes: counts.bytes - new_bytes,
     };
     local.finish(&uploaded).await?;
-    tracing::info!(packs, bytes = uploaded.bytes, "snapshot part uploaded");
+    tracing::info!(packs, bytes = uploaded.bytes, new_bytes, "snapshot part uploaded");
     Ok(uploaded.into_message())
 }
 
@@ -91,6 +93,13 @@ pub(super) async fn upload(
 struct Stored {
     id: PackId,
     bytes: u64,
+}
+
+/// The packs of a task, and the manifest part that is still to be uploaded.
+struct Sent {
+    written: WrittenPart,
+    packs: Vec<Stored>,
+    new_bytes: u64,
 }
 
 struct Uploader<'a> {
@@ -102,11 +111,12 @@ struct Uploader<'a> {
     prefix: PackPrefix,
     target: u64,
     notes: Notes,
+    bases: Option<Arc<Bases>>,
 }
 
 impl Uploader<'_> {
     /// Upload all tablets and write the manifest part to `spool`; also the packs.
-    async fn tablets(&self, tablets: &[u64], spool: &Path) -> Result<(WrittenPart, Vec<Stored>)> {
+    async fn tablets(&self, tablets: &[u64], spool: &Path) -> Result<Sent> {
         let snapshots = self.find(tablets).await?;
         let mut size = Size::default();
         for snapshot in &snapshots {
@@ -114,18 +124,24 @@ impl Uploader<'_> {
             tracing::debug!(tablet = snapshot.tablet(), "a tablet is to be uploaded");
         }
         self.ctx.progress.set_total(size.bytes, size.files);
-        let (snapshot, part, path) = (self.snapshot.clone(), self.part, spool.to_owned());
+        let (snapshot, part, prefix, path) = (self.snapshot.clone(), self.part, self.prefix, spool.to_owned());
         let mut writer = blocking("manifest", move || {
             let file = File::create(&path).context(|| format!("create {}", path.display()))?;
-            ManifestWriter::new(BufWriter::new(file), &snapshot, part)
+            ManifestWriter::for_job(BufWriter::new(file), &snapshot, part, prefix)
         })
         .await?;
-        let (mut rest, mut packs) = (snapshots.as_slice(), Vec::new());
+        let (mut rest, mut packs, mut new_bytes) = (snapshots.as_slice(), Vec::new(), 0);
         while !rest.is_empty() {
-            let (now, later) = rest.split_at(batch_length(rest));
+            let (now, later) = rest.split_at(batch_length(rest, self.bases.as_deref()));
             rest = later;
-            let now = now.to_vec();
-            let sources = blocking("snapshots", move || now.into_iter().map(Source::load).collect()).await?;
+            let (batch, bases) = (now.to_vec(), self.bases.clone());
+            let load = move || batch.into_iter().map(|snapshot| Source::load(snapshot, bases.as_deref())).collect();
+            let sources: Vec<Source> = blocking("snapshots", load).await?;
+            for (snapshot, source) in now.iter().zip(&sources) {
+                let (all, new) = (snapshot.size(), source::new_size(&source.record));
+                self.ctx.progress.add(all.bytes - new.bytes, all.files - new.files);
+                new_bytes += new.bytes;
+            }
             let (sources, made) = self.batch(sources).await?;
             packs.extend(made);
             writer = blocking("manifest", move || {
@@ -135,7 +151,7 @@ impl Uploader<'_> {
             .await?;
         }
         let written = blocking("manifest", move || writer.finish().map(|(written, _)| written)).await?;
-        Ok((written, packs))
+        Ok(Sent { written, packs, new_bytes })
     }
 
     /// The snapshots of the tablets, in the same order.
@@ -144,17 +160,11 @@ impl Uploader<'_> {
         blocking("snapshots", move || source::find(&store, job, &tablets)).await
     }
 
-    /// Upload all files of these tablets and note where they went; also the packs.
+    /// Upload the new files of these tablets and note where they went; also the packs.
     async fn batch(&self, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<Stored>)> {
-        let files = source::files(&sources);
-        let sizes = files.iter().map(|at| source::record(&sources, *at).length);
-        let plan = PackPlan::new(sizes, self.target);
         let from = &sources;
-        let places: Vec<(Stored, Vec<(FileAt, u64)>)> = stream::iter(plan.packs)
-            .map(|pack| {
-                let pack: Vec<FileAt> = pack.into_iter().map(|index| files[index]).collect();
-                self.pack(from, pack)
-            })
+        let places: Vec<(Stored, Vec<(FileAt, u64)>)> = stream::iter(source::packs(from, self.target))
+            .map(|pack| self.pack(from, pack))
             .buffer_unordered(PACKS_PER_TASK)
             .try_collect()
             .await?;
@@ -284,10 +294,10 @@ impl Uploader<'_> {
 }
 
 /// How many of these tablets are taken at once.
-fn batch_length(snapshots: &[TabletSnapshot]) -> usize {
+fn batch_length(snapshots: &[TabletSnapshot], bases: Option<&Bases>) -> usize {
     let mut files = 0;
     let full = snapshots.iter().position(|snapshot| {
-        files += snapshot.size().files;
+        files += snapshot.size().files + bases.map_or(0, |bases| bases.files(snapshot.tablet()));
         files >= FILES_PER_BATCH as u64
     });
     full.map_or(snapshots.len(), |last| last + 1)
@@ -358,12 +368,14 @@ struct Done {
     bytes: u64,
     packs: u64,
     rows: u64,
+    #[serde(default)]
+    reused_bytes: u64,
 }
 
 impl Done {
     fn into_message(self) -> v1::Uploaded {
-        let Done { request: _, manifest, manifest_bytes, tablets, blobs, bytes, packs, rows } = self;
-        v1::Uploaded { manifest, manifest_bytes, tablets, blobs, bytes, packs, rows }
+        let Done { request: _, manifest, manifest_bytes, tablets, blobs, bytes, packs, rows, reused_bytes } = self;
+        v1::Uploaded { manifest, manifest_bytes, tablets, blobs, bytes, packs, rows, reused_bytes }
     }
 }
 

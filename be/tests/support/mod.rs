@@ -311,6 +311,7 @@ impl Frontend {
             schema: serde_json::to_string(&schema()).unwrap(),
             delete: String::new(),
             missed_transaction: 0,
+            boundaries: Default::default(),
         };
         let mut done = true;
         for backend in &self.state.replicas {

@@ -19,7 +19,7 @@ use crate::links::{LINKS, Links};
 use crate::replicas::{Able, Can, Choice, Load, in_turn};
 use crate::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, ManifestPart, Sweep, UploadPart};
-use coffer_fe_meta::catalog::table::{FIRST_VERSION, Tablet};
+use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::command::{Command, Counts};
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
@@ -112,9 +112,8 @@ fn do_here(key: Key, memory: &Memory, facts: &Facts) -> Vec<Action> {
 
 /// The tablets whose files are backed up, with their pinned versions.
 fn tablets(job: &BackupJob) -> impl Iterator<Item = (&Tablet, u64)> {
-    let all = job.tables.iter().filter(|_| !job.metadata_only).flat_map(|table| table.tablets());
-    all.filter(|(partition, _)| partition.visible_version > FIRST_VERSION)
-        .map(|(partition, tablet)| (tablet, partition.visible_version))
+    job.loaded_partitions()
+        .flat_map(|(_, partition)| partition.tablets.iter().map(|tablet| (tablet, partition.visible_version)))
 }
 
 /// One snapshot task per backend at a time.

@@ -30,6 +30,10 @@ impl LastJobs {
 /// Those of every database that had one, by its name.
 pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
     let mut last: BTreeMap<DbId, LastJobs> = BTreeMap::new();
+    // Failed jobs push successful ones out of the job list, but not out of the history.
+    for (db, history) in &state.backup_history {
+        last.entry(*db).or_default().backed_up_ms = history.newest().map(|past| past.finished_ms);
+    }
     // Ids grow, so the newest job comes last.
     for job in state.jobs().filter(|job| !job.is_active()) {
         let last = last.entry(job.database()).or_default();

@@ -6,14 +6,19 @@
 //! repeated; a late driver's proposal names the state it was made in and is refused when that has passed.
 //!
 //! Modules, bottom to top: `action`, `cluster_status`, `last_jobs`, `placement`, `links`, `rate`, `stalled_backend` | `retry_policy` |
-//! `runtime_state` | `common`, `replicas` | `lost_backend` | `backup`, `restore`, `snapshot`, `progress` | `scheduler`. [`submit`]
+//! `runtime_state` | `common`, `replicas` | `lost_backend` | `backup`, `restore`, `snapshot`, `progress`, `bases`,
+//! `boundaries`, `lease` | `scheduler`, `estimate`. [`submit`]
 //! turns statements into job records and uses none of them.
 
 pub mod action;
 pub mod backup;
+mod bases;
+pub mod boundaries;
 pub mod cluster_status;
 mod common;
+pub mod estimate;
 mod last_jobs;
+mod lease;
 mod links;
 mod lost_backend;
 mod placement;
@@ -36,6 +41,7 @@ pub use cluster_status as facts;
 pub use runtime_state as memory;
 
 pub use last_jobs::{LastJobs, last_jobs};
+pub use lease::remover;
 pub use progress::{JobProgress, TaskProgress};
 
 use coffer_fe_cluster::backends::Backends;
@@ -63,6 +69,7 @@ pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shut
         config,
         board: board.clone(),
         contents: Contents::default(),
+        leasing: Arc::default(),
         clock: scheduler::clock::Clock::start(),
     };
     shutdown.spawn(scheduler::driver::supervise(runner, shutdown.clone()));

@@ -300,7 +300,8 @@ mod tests {
         assert_eq!(memory.readiness(key, 1_000), Readiness::After(2_000));
         assert_eq!(memory.tasks[&key].error, Some(Error::timeout("slow")));
         assert_eq!(memory.fatal, None);
-        let part = ManifestPart { name: "m".to_owned(), bytes: 1, tablets: 1, data_bytes: 1, files: 1 };
+        let part =
+            ManifestPart { name: "m".to_owned(), bytes: 1, tablets: 1, data_bytes: 1, files: 1, reused_bytes: 0 };
         end(&mut memory, key, Ok(Fact::Uploaded(part.clone())));
         assert_eq!((memory.tasks.len(), &memory.uploaded[&1]), (0, &part));
     }

@@ -155,6 +155,7 @@ impl Scale {
             now_ms: 1,
             metadata_only: false,
             warnings: Vec::new(),
+            incremental: false,
         };
         JobId(made(self.propose(&Command::CreateBackup(new))))
     }
@@ -208,6 +209,7 @@ impl Scale {
                 tablets: task.tablets.len() as u64,
                 data_bytes: 1 << 30,
                 files: 3 * task.tablets.len() as u64,
+                reused_bytes: 0,
             }),
             Key::Meta => {
                 let meta = snapshot::meta(&self.state.backups[&job]);

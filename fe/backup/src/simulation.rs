@@ -141,6 +141,7 @@ impl World {
             now_ms: 1,
             metadata_only: false,
             warnings: Vec::new(),
+            incremental: false,
         };
         let job = JobId(made(apply(&mut state, &Command::CreateBackup(new))));
         World::new(state, job)
@@ -356,6 +357,7 @@ impl World {
                 tablets: task.tablets.len() as u64,
                 data_bytes: 10,
                 files: 1,
+                reused_bytes: 0,
             }),
             Key::Meta => Fact::Meta("meta".to_owned()),
             Key::Download(_) => {

@@ -5,8 +5,8 @@ use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::catalog::view::View;
 use coffer_repo::{
-    Checksum, Content, ManifestRef, MetaRef, PartitionMeta, PartitionSummary, SNAPSHOT_VERSION, SnapshotInfo,
-    SnapshotMeta, TableMeta, TableSummary, Totals, ViewMeta, ViewSummary, version_for,
+    Checksum, Content, ManifestRef, MetaRef, Origin, PartitionMeta, PartitionSummary, SNAPSHOT_VERSION, ScheduleTag,
+    SnapshotInfo, SnapshotMeta, TableMeta, TableSummary, Totals, ViewMeta, ViewSummary, version_for,
 };
 use coffer_stdx::Result;
 
@@ -117,6 +117,15 @@ pub fn info(job: &BackupJob, manifests: &[ManifestPart], meta: MetaRef, cluster_
         },
         pack_prefix: job.pack_prefix.clone(),
         shared_prefixes: Some(Vec::new()),
+    }
+}
+
+/// How the backup was requested.
+pub(crate) fn origin(job: &BackupJob) -> Origin {
+    Origin {
+        repository_name: Some(job.repository_name.clone()),
+        incremental: job.incremental,
+        schedule: job.schedule.clone().map(|run| ScheduleTag { id: run.id, name: run.name, sequence: run.sequence }),
     }
 }
 

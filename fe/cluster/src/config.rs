@@ -83,6 +83,8 @@ pub struct Config {
     /// A backup or restore that has not ended after so long is cancelled, seconds, unless it names its own timeout.
     /// Default 86400.
     pub job_timeout_s: Live,
+    /// A job's lease in its repository expires this long after the last renewal, seconds; 5 to 604800. Default 1800.
+    pub repository_lease_s: Live,
     /// A backup or restore of more tablets is refused; at most 1000000. Default 300000.
     pub max_backup_tablets_per_job: Live,
 
@@ -147,6 +149,7 @@ impl Default for Config {
             publish_timeout_ms: Live::new(30_000),
             label_keep_s: Live::new(3 * 86_400),
             job_timeout_s: Live::new(86_400),
+            repository_lease_s: Live::new(1_800),
             max_backup_tablets_per_job: Live::new(coffer_fe_meta::limits::MAX_TABLETS_PER_JOB as u64),
             catalog_trash_expire_second: Live::new(86_400),
             dynamic_partition_enable: Flag::new(true),
@@ -180,6 +183,7 @@ impl Options for Config {
             ("max_backup_tablets_per_job", Slot::Number(&self.max_backup_tablets_per_job)),
             ("max_dynamic_partition_num", Slot::Number(&self.max_dynamic_partition_num)),
             ("publish_timeout_ms", Slot::Number(&self.publish_timeout_ms)),
+            ("repository_lease_s", Slot::Number(&self.repository_lease_s)),
             (
                 "stream_load_default_precommit_timeout_second",
                 Slot::Number(&self.stream_load_default_precommit_timeout_second),
@@ -236,6 +240,9 @@ impl Config {
         }
         if [&self.load_timeout_s, &self.label_keep_s, &self.job_timeout_s].iter().any(|seconds| seconds.get() == 0) {
             return wrong("load_timeout_s, label_keep_s, job_timeout_s", "must be at least 1");
+        }
+        if !(5..=604_800).contains(&self.repository_lease_s.get()) {
+            return wrong("repository_lease_s", "must be from 5 to 604800");
         }
         if self.stream_load_default_precommit_timeout_second.get() == 0 {
             return wrong("stream_load_default_precommit_timeout_second", "must be at least 1");

@@ -449,6 +449,9 @@ pub struct NewBackup {
     pub now_ms: u64,
     #[serde(default)]
     pub metadata_only: bool,
+    /// `type = incremental`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incremental: bool,
     #[serde(default)]
     pub warnings: Vec<String>,
 }

@@ -35,6 +35,7 @@ fn since(state: &State, command: &Command) -> u32 {
     match command {
         Command::Define(Definition::ChangeTable(change)) if change.schema.has_widened_sums() => COLUMN_HISTORY,
         Command::CreateRestore(new) if needs_column_history(state, new) => COLUMN_HISTORY,
+        Command::CreateBackup(new) if new.incremental => INCREMENTAL,
         Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,
         Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
         Command::Once { command, .. } => since(state, command),

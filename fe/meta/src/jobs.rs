@@ -193,6 +193,7 @@ impl State {
         let State {
             backups,
             restores,
+            backup_history: _,
             cluster_id: _,
             rules: _,
             next_id: _,

@@ -1,6 +1,7 @@
 //! Everything that survives a restart, in one struct. Changed only by `apply`.
 
 use crate::account::{Role, User};
+use crate::catalog::backup_history::BackupHistory;
 use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
 use crate::catalog::database::Database;
 use crate::catalog::job::{BackupJob, RestoreJob};
@@ -48,6 +49,9 @@ pub struct State {
     pub transactions: Map<TransactionId, Transaction>,
     /// By id; the last few per database are kept when ended.
     pub backups: Map<JobId, BackupJob>,
+    /// The recent successful backups of each database.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub backup_history: Map<DbId, BackupHistory>,
     /// By id; the last few per database are kept when ended.
     pub restores: Map<JobId, RestoreJob>,
     /// What was dropped and can be brought back, by the id it had.
@@ -75,6 +79,7 @@ impl Default for State {
             roles: BTreeMap::new(),
             transactions: Map::new(),
             backups: Map::new(),
+            backup_history: Map::new(),
             restores: Map::new(),
             bin: Map::new(),
         }

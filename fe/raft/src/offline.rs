@@ -173,6 +173,8 @@ pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
 }
 
 fn alone(meta: &mut SnapshotMeta, state: &mut State, id: NodeId, address: &str) {
+    // The backends may hold versions that this state never issued.
+    state.backup_history.values_mut().for_each(|history| history.break_lineage());
     // The others count as dropped: they are refused by name when they come.
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let (host, port) = (host.to_owned(), port.parse().unwrap_or(0));

@@ -5,6 +5,7 @@
 //! that it can come back with all that was committed, but nobody waits for it.
 
 use super::quorum::majority;
+use coffer_fe_backup::boundaries;
 use coffer_fe_meta::catalog::recycle_bin::Dropped;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
 use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};
@@ -50,6 +51,7 @@ impl Publication {
         for (partition, version) in versions {
             let found = table.partitions.get(partition).or_else(|| dropped_partition(state, *partition));
             let Some(partition) = found else { continue };
+            let boundaries = boundaries::of(state, transaction.db, table.id, partition);
             for tablet in &partition.tablets {
                 publication.replicas.insert(tablet.id, (partition.id, tablet.replicas.len()));
                 for backend in &tablet.replicas {
@@ -64,7 +66,11 @@ impl Publication {
                         table_id: table.id.0,
                         schema: schema.clone(),
                         delete: delete.clone(),
+                        boundaries: Default::default(),
                     });
+                    if !boundaries.versions.is_empty() {
+                        task.boundaries.entry(partition.id.0).or_insert_with(|| boundaries.clone());
+                    }
                     task.tablets.push(PublishTablet {
                         tablet_id: tablet.id.0,
                         version: *version,

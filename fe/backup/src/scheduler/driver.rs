@@ -16,7 +16,7 @@ use crate::runtime_state::Memory;
 use crate::{backup, restore, snapshot};
 use coffer_fe_cluster::backends::Presence;
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, RestoreState, Sweep, UploadPart};
-use coffer_fe_meta::command::Command;
+use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Before a plan whose proposal failed is made again.
 const REPLAN_AFTER: Duration = Duration::from_millis(500);
@@ -91,7 +92,7 @@ fn drive_one(
     token: &CancellationToken,
     shutdown: &Shutdown,
 ) -> tokio::task::JoinHandle<()> {
-    let runner = Runner { clock: Clock::start(), ..runner.clone() };
+    let runner = Runner { clock: Clock::start(), leasing: Default::default(), ..runner.clone() };
     let (driver, token) = (Driver::new(runner.clone(), job), token.clone());
     let (board, contents) = (runner.board.clone(), runner.contents.clone());
     shutdown.spawn(async move {
@@ -190,6 +191,7 @@ impl Driver {
 
     async fn run(mut self) {
         self.check().await;
+        let _renewal = AbortOnDropHandle::new(tokio::spawn(self.runner.clone().keep_lease(self.job)));
         let mut applied = self.runner.meta.applied();
         let mut changes = self.runner.backends.changes();
         loop {
@@ -304,6 +306,10 @@ impl Driver {
                     proposed = true;
                     note(self.job, &command);
                     let cleaned = matches!(command, Command::JobCleaned { .. });
+                    if cleaned || finishes(&command) {
+                        // Whoever sees FINISHED may drop the snapshot at once, from any cluster.
+                        self.runner.release_lease(self.job).await;
+                    }
                     if let Err(error) = self.runner.meta.propose(command).await {
                         self.refused(&error, seen).await;
                         return None;
@@ -367,6 +373,14 @@ impl Driver {
         });
         self.memory.observe(event);
     }
+}
+
+fn finishes(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::AdvanceBackup { to: BackupState::Finished, .. }
+            | Command::AdvanceRestore { to: RestoreStep::Finished, .. }
+    )
 }
 
 /// What a job goes through, for the log.

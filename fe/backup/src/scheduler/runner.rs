@@ -3,15 +3,17 @@
 //! What a task needs to know is read from the replicated state when it starts, so that a retry sees new credentials and
 //! brokers that came back. One that fails for want of the right credentials is such a retry when there are new ones by then.
 
+mod commit;
+mod leasing;
+
 use super::clock::Clock;
 use super::manifest_index::Contents;
 use crate::action::{Event, Fact, Key, Task};
 use crate::progress::ProgressBoard;
 use crate::retry_policy::with_new_keys;
-use crate::snapshot;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
-use coffer_fe_meta::catalog::job::{BackupJob, BackupState, ManifestPart, RestoreJob};
+use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart, RestoreJob};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Counts;
 use coffer_fe_meta::state::State;
@@ -20,20 +22,16 @@ use coffer_proto::ids::{BackendId, JobId, PartitionId, RepositoryId, TabletId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
-use coffer_repo::{PackPrefix, Repository, SnapshotId};
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_repo::{Repository, SnapshotId};
+use coffer_stdx::{Error, Result};
 use coffer_store::LocalAccess;
 use coffer_table::schema::RestoreSchema;
+use commit::within;
 use futures::future::join_all;
+use leasing::Leasing;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 use tracing::Instrument;
-
-/// How long writing or removing what describes a snapshot may take before it is tried again.
-const REPOSITORY_WITHIN: Duration = Duration::from_secs(300);
-/// For so long a write may go on in a broker after whoever asked for it is gone; an object appears at its end.
-const LAST_WRITES: Duration = Duration::from_millis(1_500);
 
 /// What tasks run with. Cheap to clone.
 #[derive(Clone)]
@@ -43,6 +41,8 @@ pub(crate) struct Runner {
     pub(crate) config: Arc<Config>,
     pub(crate) board: ProgressBoard,
     pub(crate) contents: Contents,
+    /// Belongs to one job.
+    pub(crate) leasing: Arc<Leasing>,
     pub(crate) clock: Clock,
 }
 
@@ -139,11 +139,12 @@ impl Runner {
         self.meta.barrier().await?;
         spec.leader = Some(self.meta.mark()?);
         let store = coffer_store::open_aside(&spec, &access).await?;
-        match task.1 {
+        let opened = match task.1 {
             // A job waits until its timeout; a clean-up has none.
             Key::Leftovers => Repository::open(store, &name).await,
             _ => Repository::reopen(store, &name).await,
-        }
+        };
+        Ok(opened?.listing_by_folder(spec.location.starts_with("hdfs:")))
     }
 
     async fn snapshot(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
@@ -177,6 +178,7 @@ impl Runner {
             Some((job.repository, job.label.clone(), job.timestamp.clone(), job.pack_prefix.clone()))
         };
         let (repository, label, timestamp, pack_prefix) = self.meta.view(find).ok_or_else(|| gone(job))?;
+        let reuse = self.bases(job).await?.map(|bases| bases.reuse(&task.tablets));
         let (storage, name) = self.storage((job, task.key), repository, Some(backend))?;
         let work = Work::Upload(v1::UploadSnapshot {
             job_id: job.0,
@@ -188,6 +190,7 @@ impl Runner {
             tablet_ids: task.tablets.iter().map(|(tablet, _)| tablet.0).collect(),
             pack_target_bytes: coffer_repo::plan::DEFAULT_TARGET_BYTES,
             pack_prefix,
+            reuse,
         });
         match self.send(job, (task.key, backend), format!("upload/{job}/{part}"), work).await? {
             Some(Output::Uploaded(done)) => Ok(Fact::Uploaded(ManifestPart {
@@ -195,6 +198,7 @@ impl Runner {
                 bytes: done.manifest_bytes,
                 tablets: done.tablets,
                 data_bytes: done.bytes,
+                reused_bytes: done.reused_bytes,
                 files: done.blobs,
             })),
             other => Err(unexpected(backend, "UploadSnapshot", other.as_ref())),
@@ -275,59 +279,6 @@ impl Runner {
             other => Err(unexpected(backend, "ActivateTablets", other.as_ref())),
         }
     }
-
-    async fn write_meta(&self, job: JobId) -> Result<String> {
-        let job = self.backup(job)?;
-        let id = SnapshotId::new(&job.label, &job.timestamp)?;
-        let repository = self.open((job.id, Key::Meta), job.repository).await?;
-        Ok(repository.write_meta(&id, &snapshot::meta(&job)).await?.name)
-    }
-
-    async fn write_info(&self, job: JobId) -> Result<()> {
-        let job = self.backup(job)?;
-        let BackupState::UploadInfo { manifests, meta } = &job.state else {
-            return Err(Error::cancelled(format!("job {} is {}", job.id, job.state.name())));
-        };
-        let id = SnapshotId::new(&job.label, &job.timestamp)?;
-        let repository = self.open((job.id, Key::Info), job.repository).await?;
-        let content = snapshot::meta(&job);
-        let meta = match snapshot::meta_ref(&content, meta) {
-            Some(known) => known,
-            // Another version of Coffer wrote the meta: the info names the one of this version.
-            None => repository.write_meta(&id, &content).await?,
-        };
-        let cluster = self.meta.view(|state| state.cluster_id.clone());
-        let info = snapshot::info(&job, manifests, meta, cluster);
-        let written = repository.write_info_as(&info, Some(&job.repository_name)).await;
-        if written.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
-            // Should it be the meta that lacks, the next try finds it.
-            repository.write_meta(&id, &content).await?;
-        }
-        written.map(drop)
-    }
-
-    async fn remove_leftovers(&self, job: JobId) -> Result<()> {
-        let job = self.backup(job)?;
-        let id = SnapshotId::new(&job.label, &job.timestamp)?;
-        let packs: PackPrefix = job.pack_prefix.parse()?;
-        let meta = snapshot::meta(&job);
-        match self.open((job.id, Key::Leftovers), job.repository).await {
-            Ok(repository) => {
-                repository.delete_leftovers(&id, &packs, &meta).await?;
-                // A broker may have been finishing a write when its backend was stopped.
-                tokio::time::sleep(LAST_WRITES).await;
-                repository.delete_leftovers(&id, &packs, &meta).await
-            }
-            // Nobody knows any more where it was. One that is known and not found may only be unmounted.
-            Err(_) if !self.meta.view(|state| state.repositories.contains_key(&job.repository)) => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-}
-
-async fn within<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let late = |_| Error::timeout(format!("the repository took longer than {} s", REPOSITORY_WITHIN.as_secs()));
-    tokio::time::timeout(REPOSITORY_WITHIN, work).await.map_err(late)?
 }
 
 /// The first tablet of a snapshot task that is not among the failures.
@@ -347,6 +298,7 @@ fn unexpected(backend: BackendId, task: &str, output: Option<&Output>) -> Error 
         Some(Output::Snapshot(_)) => "SnapshotMade",
         Some(Output::Uploaded(_)) => "Uploaded",
         Some(Output::Downloaded(_)) => "Downloaded",
+        Some(Output::Estimated(_)) => "Estimated",
     };
     Error::bug(format!("backend {backend} answered {task} with {what}"))
 }

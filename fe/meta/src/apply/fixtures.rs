@@ -141,6 +141,7 @@ impl Sample {
             now_ms: 100,
             metadata_only: false,
             warnings: Vec::new(),
+            incremental: false,
         }
     }
 }

@@ -64,6 +64,8 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         error: None,
         cleaned: false,
         metadata_only: new.metadata_only,
+        incremental: new.incremental,
+        reused: 0,
         warnings: new.warnings.clone(),
         sweep: Sweep::No,
         used_ms: 0,
@@ -323,7 +325,7 @@ mod tests {
     }
 
     fn manifest(name: &str) -> ManifestPart {
-        ManifestPart { name: name.to_owned(), bytes: 1, tablets: 1, data_bytes: 1, files: 1 }
+        ManifestPart { name: name.to_owned(), bytes: 1, tablets: 1, data_bytes: 1, files: 1, reused_bytes: 0 }
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! Each change checks everything first and changes only then: a refusal leaves the state as it was.
 
 mod account;
+mod backup_history;
 mod catalog;
 mod cluster;
 mod columns;
@@ -99,6 +100,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::CreateBackup(new) => job::create_backup(state, new),
         Command::AdvanceBackup { job, from, to, counts, now_ms, passed_over } => {
             let outcome = job::advance_backup(state, *job, (from, to), *counts, *now_ms)?;
+            backup_history::after_step(state, *job);
             job::warn_backup(state, *job, passed_over);
             Ok(outcome)
         }

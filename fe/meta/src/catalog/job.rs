@@ -3,7 +3,7 @@
 //! A record never holds file lists: those are in the manifests of the repository. Each state is a Raft entry of its own,
 //! so that operators see the states they know in order, and a new leader re-issues the actions of the current one.
 
-use crate::catalog::table::{Partition, Table, Tablet};
+use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use crate::catalog::view::View;
 use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId, TableId, TabletId};
 use serde::{Deserialize, Serialize};
@@ -78,6 +78,12 @@ pub struct BackupJob {
     /// `content = metadata_only`: tables without their rows.
     #[serde(default)]
     pub metadata_only: bool,
+    /// `type = incremental`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub incremental: bool,
+    /// The share of `bytes` that earlier backups uploaded. Set when the upload is complete.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reused: u64,
     /// What was left out, in words.
     #[serde(default)]
     pub warnings: Vec<String>,
@@ -102,7 +108,39 @@ pub enum Sweep {
     Over,
 }
 
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
 impl BackupJob {
+    /// The partitions whose files it backs up: those that ever took a load.
+    pub fn loaded_partitions(&self) -> impl Iterator<Item = (&Table, &Partition)> {
+        let tables = self.tables.iter().filter(|_| !self.metadata_only);
+        let all = tables.flat_map(|table| table.partitions.values().map(move |partition| (table, partition)));
+        all.filter(|(_, partition)| partition.visible_version > FIRST_VERSION)
+    }
+
+    /// Bytes that its finished upload tasks sent.
+    pub fn new_bytes(&self) -> u64 {
+        self.uploaded(self.bytes, |part| part.data_bytes).saturating_sub(self.reused_bytes())
+    }
+
+    /// Bytes that its finished upload tasks found in the repository.
+    pub fn reused_bytes(&self) -> u64 {
+        self.uploaded(self.reused, |part| part.reused_bytes)
+    }
+
+    fn uploaded(&self, total: u64, of_part: impl Fn(&ManifestPart) -> u64) -> u64 {
+        match &self.state {
+            BackupState::Uploading { parts } => parts.values().filter_map(|part| part.done.as_ref()).map(of_part).sum(),
+            BackupState::SaveMeta { .. } | BackupState::UploadInfo { .. } | BackupState::Finished => total,
+            BackupState::Pending
+            | BackupState::Snapshoting
+            | BackupState::UploadSnapshot { .. }
+            | BackupState::Cancelled => 0,
+        }
+    }
+
     /// Whether only the history needs its record.
     pub fn is_done(&self) -> bool {
         self.cleaned && !matches!(self.sweep, Sweep::At(_))
@@ -171,6 +209,9 @@ pub struct ManifestPart {
     pub tablets: u64,
     /// Bytes of the blobs it lists.
     pub data_bytes: u64,
+    /// The share of them that earlier backups uploaded.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub reused_bytes: u64,
     /// Files it lists.
     #[serde(default)]
     pub files: u64,

@@ -1,5 +1,6 @@
 //! The objects of the catalog as plain values: no locks, no ids handed out, no I/O.
 
+pub mod backup_history;
 pub mod cluster;
 pub mod database;
 pub mod job;

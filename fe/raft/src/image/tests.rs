@@ -89,6 +89,7 @@ fn sample() -> State {
         now_ms: 100,
         metadata_only: false,
         warnings: Vec::new(),
+        incremental: false,
     };
     created(&mut state, &Command::CreateBackup(backup));
     state

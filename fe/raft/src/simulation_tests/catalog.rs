@@ -128,6 +128,7 @@ fn backup(state: &State, db: DbId, now_ms: u64, rng: &mut StdRng) -> Command {
             metadata_only: false,
             warnings: Vec::new(),
             now_ms,
+            incremental: false,
         });
     };
     let error = JobError { kind: "CANCELLED".to_owned(), message: "m".to_owned() };

@@ -1,4 +1,4 @@
-//! DROP SNAPSHOT: remove backups from a repository for good.
+//! Deleting from a repository: DROP SNAPSHOT, expiry by retention, and PRUNE.
 //!
 //! Refused while a job uses one of them, here or through another name of the same location. What a crash leaves is
 //! removed when the statement is given again, see `coffer_repo`. An unfinished backup beside a complete one of its label, which
@@ -13,7 +13,7 @@ use coffer_fe_meta::jobs::{JobKind, JobRef};
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::DropSnapshot;
 use coffer_proto::ids::RepositoryId;
-use coffer_repo::{SnapshotEntry, SnapshotId, SnapshotStatus, layout};
+use coffer_repo::{PruneReport, Remover, SnapshotEntry, SnapshotId, SnapshotStatus, layout};
 use coffer_stdx::time::now_ms;
 use std::time::Duration;
 
@@ -25,23 +25,22 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     let label = statement.label.as_str();
     layout::check_label(label)?;
     let repository = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
-    if repository.read_only {
-        return Err(Error::denied(format!("Repository {} is read only", repository.name)));
-    }
+    check_writable(&repository)?;
     let (open, chosen) = choose(context, &repository, (label, statement.timestamp.as_deref())).await?;
     for id in &chosen.meant {
         context.meta.view(|state| free(state, &repository, id))?;
     }
+    let mut warnings = Vec::new();
     let removing = async {
         for id in &chosen.meant {
-            remove(context, &repository, &open, id).await?;
+            warnings.extend(remove(context, &repository, &open, id).await?);
         }
         for id in &chosen.unfinished {
             match remove(context, &repository, &open, id).await {
                 Err(error) if error.kind() == ErrorKind::Conflict => {
                     tracing::info!(snapshot = %id, %error, "an unfinished backup stays in its repository");
                 }
-                removed => removed?,
+                removed => warnings.extend(removed?),
             }
         }
         open.snapshots_of(label).await
@@ -58,7 +57,44 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
              and timestamp. See SHOW SNAPSHOT; an incomplete snapshot can be dropped 7 days after its timestamp"
         )
     };
-    Ok(Answer::Done(Done { warnings: kept.map(warning).collect(), ..Done::default() }))
+    warnings.extend(kept.map(warning));
+    Ok(Answer::Done(Done { warnings, ..Done::default() }))
+}
+
+/// Drops a snapshot and leaves its objects to [`prune`]. `Conflict` if it is held or in use.
+pub(in crate::exec) async fn expire(
+    context: &Context,
+    repository: &Repository,
+    open: &coffer_repo::Repository,
+    id: &SnapshotId,
+) -> Result<()> {
+    let free = || context.meta.view(|state| free(state, repository, id));
+    match open.expire_snapshot(id, &remover(context), &free).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        expired => expired.context(|| format!("expire snapshot {id} in repository {}", repository.name)),
+    }
+}
+
+/// Deletes what no snapshot or running job needs, or with `dry_run` only reports it.
+pub(in crate::exec) async fn prune(context: &Context, repository: &Repository, dry_run: bool) -> Result<PruneReport> {
+    check_writable(repository)?;
+    let open = repository::within("the repository", repository::open(context, repository)).await?;
+    let report = repository::within_more("the repository", REMOVE_WITHIN, open.prune(&remover(context), dry_run)).await;
+    let report = report.context(|| format!("prune repository {}", repository.name))?;
+    let bytes: u64 = report.items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum();
+    tracing::info!(repository = %repository.name, dry_run, bytes, problems = report.problems.len(), "repository pruned");
+    Ok(report)
+}
+
+fn check_writable(repository: &Repository) -> Result<()> {
+    if repository.read_only {
+        return Err(Error::denied(format!("Repository {} is read only", repository.name)));
+    }
+    Ok(())
+}
+
+fn remover(context: &Context) -> Remover {
+    context.meta.view(|state| coffer_fe_backup::remover(state, now_ms()))
 }
 
 /// The snapshots that a statement is about.
@@ -111,16 +147,16 @@ async fn remove(
     repository: &Repository,
     open: &coffer_repo::Repository,
     id: &SnapshotId,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let free = || context.meta.view(|state| free(state, repository, id));
-    let removed = open.remove_snapshot(id, now_ms(), &free).await;
+    let removed = open.drop_snapshot(id, &remover(context), &free).await;
     // It was there a moment ago: somebody else has dropped it meanwhile.
     if removed.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        return Ok(());
+        return Ok(Vec::new());
     }
-    let removed = removed.context(|| format!("drop snapshot {id} from repository {}", repository.name))?;
+    let (removed, warnings) = removed.context(|| format!("drop snapshot {id} from repository {}", repository.name))?;
     tracing::info!(repository = %repository.name, snapshot = %id, ?removed, "snapshot dropped");
-    Ok(())
+    Ok(warnings)
 }
 
 /// Whether no job reads or writes the snapshot. A finished backup does neither; a cancelled one still removes its files.

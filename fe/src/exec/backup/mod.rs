@@ -14,6 +14,7 @@ use crate::exec::filter::like_exactly;
 use crate::exec::privilege::need_admin;
 use crate::exec::repository;
 use crate::exec::session::Session;
+use coffer_fe_backup::estimate::PartitionEstimate;
 use coffer_fe_backup::submit::backup::objects;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::{BackupJob, JobError};
@@ -27,14 +28,30 @@ use coffer_proto::ids::JobId;
 use coffer_repo::PackPrefix;
 use coffer_repo::layout::{check_label, timestamp_text};
 use coffer_stdx::time::now_ms;
+use std::time::Duration;
 
 pub use drop::drop_snapshot;
+pub(in crate::exec) use drop::{expire, prune};
 
 /// What other systems call a backup that never leaves the backends.
 pub(in crate::exec) const KEEP_ON_LOCAL: &str = "__keep_on_local__";
+/// How long EXPLAIN BACKUP may read manifests and wait for backends.
+const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// BACKUP SNAPSHOT.
 pub async fn backup(context: &Context, session: &Session, statement: Backup) -> Result<Answer> {
+    let new = prepare(context, session.database.as_deref(), &statement).await?;
+    let warnings = new.warnings.clone();
+    context.meta.propose(Command::CreateBackup(new)).await?;
+    Ok(accepted(warnings))
+}
+
+/// Runs every check of BACKUP and returns the job to propose. `current` is the session's database.
+pub(in crate::exec) async fn prepare(
+    context: &Context,
+    current: Option<&str>,
+    statement: &Backup,
+) -> Result<NewBackup> {
     let label = &statement.label.name;
     check_label(label)?;
     if statement.repository == KEEP_ON_LOCAL {
@@ -45,7 +62,6 @@ pub async fn backup(context: &Context, session: &Session, statement: Backup) -> 
     let options = properties::for_backup(&statement.properties, context.config.job_timeout_s.get())?;
     let (repository, db, (objects, mut warnings)) = context.meta.view(|state| {
         let repository = state.repository(&statement.repository)?.clone();
-        let current = session.database.as_deref();
         let database = state.database_or_current(statement.label.database.as_deref(), current)?;
         if let Some(job) = state.running_job(database.id) {
             return Err(job_in_the_way(&job, label));
@@ -78,7 +94,7 @@ pub async fn backup(context: &Context, session: &Session, statement: Backup) -> 
     }
     let now_ms = now_ms();
     let timestamp = context.meta.view(|state| free_timestamp(state, label, now_ms));
-    let new = NewBackup {
+    Ok(NewBackup {
         db,
         label: label.clone(),
         repository: repository.id,
@@ -88,10 +104,19 @@ pub async fn backup(context: &Context, session: &Session, statement: Backup) -> 
         pack_prefix: PackPrefix::random().to_string(),
         now_ms,
         metadata_only: options.metadata_only,
-        warnings: warnings.clone(),
-    };
-    context.meta.propose(Command::CreateBackup(new)).await?;
-    Ok(accepted(warnings))
+        incremental: options.incremental,
+        warnings,
+    })
+}
+
+/// What a backup would upload and reuse.
+pub(in crate::exec) async fn estimate(context: &Context, new: &NewBackup) -> Result<Vec<PartitionEstimate>> {
+    let state = context.meta.view(State::clone);
+    let found = state.repositories.get(&new.repository);
+    let found = found.ok_or_else(|| Error::not_found(format!("Repository {} does not exist", new.repository)))?;
+    let open = repository::within("the repository", repository::open(context, found)).await?;
+    let planning = coffer_fe_backup::estimate::estimate(state, &context.backends, &open, new);
+    repository::within_more("a backend or the repository", ESTIMATE_TIMEOUT, planning).await
 }
 
 /// The job that is about to put a snapshot under this label. Two that begin at the same moment pass both; the one that is

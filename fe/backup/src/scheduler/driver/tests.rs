@@ -106,6 +106,7 @@ impl Place {
             now_ms: now_ms(),
             metadata_only: false,
             warnings: Vec::new(),
+            incremental: false,
         };
         JobId(made(&self.meta, Command::CreateBackup(new)).await)
     }

@@ -37,19 +37,19 @@ pub struct BackupOptions {
     pub timeout_s: u64,
     /// Tables without their rows.
     pub metadata_only: bool,
+    /// Reuse what the repository has.
+    pub incremental: bool,
 }
 
 /// Check the properties of a BACKUP.
 pub fn for_backup(properties: &Properties, default_timeout_s: u64) -> Result<BackupOptions> {
     let mut left = lower_keys(properties);
-    match left.remove("type").map(|value| (value.to_ascii_lowercase(), value)) {
-        None => {}
-        Some((kind, _)) if kind == "full" => {}
-        Some((kind, _)) if kind == "incremental" => {
-            return Err(Error::not_supported("Currently does not support incremental backup"));
-        }
+    let incremental = match left.remove("type").map(|value| (value.to_ascii_lowercase(), value)) {
+        None => false,
+        Some((kind, _)) if kind == "full" => false,
+        Some((kind, _)) if kind == "incremental" => true,
         Some((_, value)) => return Err(Error::invalid(format!("Invalid backup job type: {value}"))),
-    }
+    };
     let timeout_s = timeout(left.remove("timeout"), default_timeout_s)?;
     let metadata_only = match left.remove("content").map(|value| (value.to_ascii_lowercase(), value)) {
         None => false,
@@ -58,7 +58,7 @@ pub fn for_backup(properties: &Properties, default_timeout_s: u64) -> Result<Bac
         Some((_, value)) => return Err(Error::invalid(format!("Invalid backup job content:{value}"))),
     };
     none_left("backup", &left)?;
-    Ok(BackupOptions { timeout_s, metadata_only })
+    Ok(BackupOptions { timeout_s, metadata_only, incremental })
 }
 
 #[cfg(test)]
@@ -72,16 +72,16 @@ mod tests {
 
     #[test]
     fn known_properties_are_taken_in_any_case() {
-        let options = |timeout_s, metadata_only| Ok(BackupOptions { timeout_s, metadata_only });
+        let options = |timeout_s, metadata_only| Ok(BackupOptions { timeout_s, metadata_only, incremental: false });
         assert_eq!(read(&[]), options(86_400, false));
         assert_eq!(read(&[("TYPE", "FULL"), ("Timeout", "600"), ("content", "All")]), options(600, false));
         assert_eq!(read(&[("content", "METADATA_ONLY")]), options(86_400, true));
+        assert!(read(&[("type", "Incremental")]).unwrap().incremental);
     }
 
     #[test]
     fn others_are_refused_with_the_known_texts() {
         for (key, value, text) in [
-            ("type", "incremental", "Currently does not support incremental backup"),
             ("type", "x", "Invalid backup job type: x"),
             ("timeout", "599", "timeout must be at least 10 min"),
             ("timeout", "1h", "Invalid timeout format: 1h"),

@@ -1,0 +1,232 @@
+//! Finds the snapshots that an incremental backup builds on, and each tablet's counterpart in them. Writes nothing.
+//!
+//! The backup history names the candidates, so the cost does not depend on the number of snapshots. Only if none of them
+//! exists is the repository searched for a snapshot of the same database.
+
+use coffer_fe_meta::catalog::backup_history::PastBackup;
+use coffer_fe_meta::catalog::job::{BackupJob, RestoreJob, RestoreState};
+use coffer_fe_meta::catalog::table::{Partition, Table};
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::{PartitionId, TabletId};
+use coffer_proto::v1;
+use coffer_repo::{
+    BaseIndex, Content, PackId, PartitionSummary, Repository, SnapshotId, SnapshotInfo, SnapshotSummary,
+};
+use coffer_stdx::Result;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+/// Most pack ids in each list of a task. With more unusable packs than this, nothing is reused.
+const MAX_LISTED_PACKS: usize = 50_000;
+
+/// What the replicated state knows about possible bases, newest first.
+#[derive(Debug)]
+pub(crate) struct Candidates {
+    history: Vec<PastBackup>,
+    /// Snapshots that were restored into the database since its last backup.
+    restored: Vec<SnapshotId>,
+}
+
+/// A snapshot, and the partitions of the job that build on it.
+#[derive(Debug)]
+pub(crate) struct Base {
+    pub(crate) id: SnapshotId,
+    info: SnapshotInfo,
+    same_lineage: bool,
+    counterparts: BTreeMap<PartitionId, PartitionSummary>,
+}
+
+/// The bases of a backup, ready for its upload tasks.
+#[derive(Debug, Default)]
+pub(crate) struct Bases {
+    chosen: Vec<Base>,
+    index: BaseIndex,
+    /// For each tablet, the position of a part in `index` and the tablet's id there.
+    sources: HashMap<TabletId, (usize, u64)>,
+    round: Option<u64>,
+}
+
+/// A candidate that is gone or damaged is passed over. An outage is retried instead, because it would cost a full upload.
+fn readable<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if !error.kind().is_transient() => {
+            tracing::info!(%error, "a snapshot cannot serve as a base");
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+/// The partitions of the job that have no base yet.
+type Open<'a> = BTreeMap<PartitionId, (&'a Table, &'a Partition)>;
+
+impl Base {
+    async fn read(repository: &Repository, id: SnapshotId) -> Result<Option<Base>> {
+        let info = readable(repository.read_info(&id).await)?.filter(|info| info.content == Content::All);
+        Ok(info.map(|info| Base { id, info, same_lineage: false, counterparts: BTreeMap::new() }))
+    }
+
+    fn match_ids(&mut self, open: &mut Open<'_>) {
+        for partition in self.info.tables.iter().flat_map(|table| &table.partitions) {
+            if open.remove(&PartitionId(partition.id)).is_some() {
+                self.counterparts.insert(PartitionId(partition.id), partition.clone());
+            }
+        }
+    }
+
+    /// A restored partition has new ids, but the same name and files.
+    fn match_names(&mut self, open: &mut Open<'_>) {
+        let mut by_name = HashMap::new();
+        for table in &self.info.tables {
+            by_name.extend(table.partitions.iter().map(|partition| ((&table.name, &partition.name), partition)));
+        }
+        open.retain(|id, (table, partition)| {
+            let Some(found) = by_name.get(&(&table.name, &partition.name)) else { return true };
+            self.counterparts.insert(*id, (*found).clone());
+            false
+        });
+    }
+
+    fn is_earlier_state(&self, partition: PartitionId) -> bool {
+        self.same_lineage && self.counterparts.get(&partition).is_some_and(|found| found.id == partition.0)
+    }
+
+    /// The job's tablets with their ids in this base.
+    async fn tablets(&self, repository: &Repository, job: &BackupJob) -> Result<Vec<(TabletId, u64)>> {
+        let mut stored: HashMap<u64, Vec<u64>> = HashMap::new();
+        if !self.counterparts.keys().all(|partition| self.is_earlier_state(*partition)) {
+            let tables = readable(repository.read_meta(&self.info).await)?.into_iter().flat_map(|meta| meta.tables);
+            stored.extend(tables.flat_map(|table| table.partitions).map(|partition| (partition.id, partition.tablets)));
+        }
+        let mut pairs = Vec::new();
+        for (_, partition) in job.loaded_partitions() {
+            let ids = partition.tablets.iter().map(|tablet| tablet.id);
+            if self.is_earlier_state(partition.id) {
+                pairs.extend(ids.map(|id| (id, id.0)));
+            } else if let Some(theirs) = self.counterparts.get(&partition.id).and_then(|found| stored.get(&found.id)) {
+                pairs.extend(ids.zip(theirs.iter().copied()));
+            }
+        }
+        Ok(pairs)
+    }
+}
+
+impl Candidates {
+    pub(crate) fn of(state: &State, job: &BackupJob) -> Candidates {
+        let known = state.backup_history.get(&job.db).zip(state.repositories.get(&job.repository));
+        let history = known.map(|(history, repository)| history.in_repository(repository)).unwrap_or_default();
+        let is_new = |restore: &&RestoreJob| {
+            restore.db == job.db
+                && restore.state == RestoreState::Finished
+                && history.first().is_none_or(|past| past.job < restore.id)
+        };
+        let restores = state.restores.values().rev().filter(is_new);
+        let restored =
+            restores.filter_map(|restore| SnapshotId::new(&restore.label, &restore.timestamp).ok()).collect();
+        Candidates { history, restored }
+    }
+
+    /// Picks the newest existing backup of each partition.
+    pub(crate) async fn choose(&self, repository: &Repository, job: &BackupJob) -> Result<Vec<Base>> {
+        let mut open: Open<'_> = job.loaded_partitions().map(|found| (found.1.id, found)).collect();
+        let mut bases: Vec<Base> = Vec::new();
+        // Partitions whose newest backup has come up. While one is still open, that backup is gone and an older one is tried.
+        let mut expected: BTreeSet<PartitionId> = BTreeSet::new();
+        for past in &self.history {
+            expected.extend(past.versions.keys());
+            if open.keys().any(|partition| bases.is_empty() || expected.contains(partition))
+                && let Some(mut base) = Base::read(repository, SnapshotId::new(&past.label, &past.timestamp)?).await?
+                && base.info.pack_prefix == past.pack_prefix
+            {
+                base.same_lineage = past.same_lineage;
+                base.match_ids(&mut open);
+                bases.push(base);
+            }
+        }
+        let mut others = self.restored.clone();
+        if bases.is_empty() && !open.is_empty() {
+            others.extend(newest_of_database(repository, job).await?);
+        }
+        for id in others {
+            if !open.is_empty() && bases.iter().all(|base| base.id != id) {
+                bases.extend(Base::read(repository, id.clone()).await?);
+            }
+            bases.iter_mut().filter(|base| base.id == id).for_each(|base| base.match_names(&mut open));
+        }
+        bases.iter_mut().for_each(|base| base.match_names(&mut open));
+        bases.retain(|base| !base.counterparts.is_empty());
+        Ok(bases)
+    }
+
+    /// Reads the manifests of the `chosen` bases.
+    pub(crate) async fn index(&self, repository: &Repository, job: &BackupJob, chosen: Vec<Base>) -> Result<Bases> {
+        let infos: Vec<SnapshotInfo> = chosen.iter().map(|base| base.info.clone()).collect();
+        let index = repository.index_bases(&infos).await?;
+        if index.unusable.len() > MAX_LISTED_PACKS {
+            return Ok(Bases::default());
+        }
+        let mut sources = HashMap::new();
+        for base in &chosen {
+            let tablets = base.tablets(repository, job).await?;
+            let parts = index.parts.iter().enumerate().filter(|(_, part)| part.snapshot == base.id);
+            let part_of: HashMap<u64, usize> =
+                parts.flat_map(|(at, part)| part.tablets.iter().map(move |tablet| (*tablet, at))).collect();
+            sources.extend(
+                tablets.into_iter().filter_map(|(ours, theirs)| Some((ours, (*part_of.get(&theirs)?, theirs)))),
+            );
+        }
+        // A backup of an unchanged database writes no pack, so it lets nothing age out.
+        let unchanged = job.loaded_partitions().all(|(_, partition)| {
+            let mut stored = chosen.iter().filter_map(|base| base.counterparts.get(&partition.id));
+            stored.any(|stored| stored.version == partition.visible_version)
+        });
+        let round = self.history.first().filter(|_| !unchanged).map(|past| past.round);
+        Ok(Bases { chosen, index, sources, round })
+    }
+}
+
+async fn newest_of_database(repository: &Repository, job: &BackupJob) -> Result<Option<SnapshotId>> {
+    let all = repository.summaries(repository.labels().await?).await?.into_iter().filter_map(|listed| listed.summary);
+    let fits = |found: &SnapshotSummary| {
+        found.database == job.db_name && found.content == Content::All && found.id.label() != job.label
+    };
+    Ok(all.filter(fits).max_by_key(|found| found.backup_time_ms).map(|found| found.id))
+}
+
+impl Bases {
+    pub(crate) fn ids(&self) -> Vec<SnapshotId> {
+        self.chosen.iter().map(|base| base.id.clone()).collect()
+    }
+
+    pub(crate) fn of_partition(&self, partition: PartitionId) -> Option<&SnapshotId> {
+        self.chosen.iter().find(|base| base.counterparts.contains_key(&partition)).map(|base| &base.id)
+    }
+
+    /// What a backend needs to plan the upload of these tablets.
+    pub(crate) fn reuse(&self, tablets: &[(TabletId, u64)]) -> v1::Reuse {
+        let mut by_part: BTreeMap<usize, Vec<v1::BaseTablet>> = BTreeMap::new();
+        for (tablet, _) in tablets {
+            if let Some(&(part, base_tablet_id)) = self.sources.get(tablet) {
+                by_part.entry(part).or_default().push(v1::BaseTablet { tablet_id: tablet.0, base_tablet_id });
+            }
+        }
+        let part = |(at, tablets): (usize, Vec<v1::BaseTablet>)| {
+            let part = &self.index.parts[at];
+            v1::BasePart {
+                label: part.snapshot.label().to_owned(),
+                timestamp: part.snapshot.timestamp().to_owned(),
+                manifest: part.name.clone(),
+                same_lineage: self.chosen.iter().any(|base| base.id == part.snapshot && base.same_lineage),
+                tablets,
+            }
+        };
+        let ids = |packs: &BTreeSet<PackId>| {
+            packs.iter().take(MAX_LISTED_PACKS).map(|pack| pack.as_bytes().to_vec().into()).collect()
+        };
+        v1::Reuse {
+            parts: by_part.into_iter().map(part).collect(),
+            unusable_packs: ids(&self.index.unusable),
+            sparse_packs: ids(&self.index.sparse),
+            round: self.round,
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The repository tasks that the leader runs itself: writing the meta, committing, and cleaning up after a cancelled backup.
+
+use super::Runner;
+use crate::action::Key;
+use crate::bases::Bases;
+use crate::{lease, snapshot};
+use coffer_fe_meta::catalog::job::BackupState;
+use coffer_proto::ids::JobId;
+use coffer_repo::{PackPrefix, SnapshotId};
+use coffer_stdx::{Error, ErrorKind, Result};
+use std::time::Duration;
+
+/// How long writing or removing what describes a snapshot may take before it is tried again.
+const REPOSITORY_WITHIN: Duration = Duration::from_secs(300);
+/// For so long a write may go on in a broker after whoever asked for it is gone; an object appears at its end.
+const LAST_WRITES: Duration = Duration::from_millis(1_500);
+
+impl Runner {
+    pub(super) async fn write_meta(&self, job: JobId) -> Result<String> {
+        let job = self.backup(job)?;
+        let id = SnapshotId::new(&job.label, &job.timestamp)?;
+        let repository = self.open((job.id, Key::Meta), job.repository).await?;
+        Ok(repository.write_meta(&id, &snapshot::meta(&job)).await?.name)
+    }
+
+    pub(super) async fn write_info(&self, job: JobId) -> Result<()> {
+        let job = self.backup(job)?;
+        let BackupState::UploadInfo { manifests, meta } = &job.state else {
+            return Err(Error::cancelled(format!("job {} is {}", job.id, job.state.name())));
+        };
+        let id = SnapshotId::new(&job.label, &job.timestamp)?;
+        let repository = self.open((job.id, Key::Info), job.repository).await?;
+        let content = snapshot::meta(&job);
+        let meta = match snapshot::meta_ref(&content, meta) {
+            Some(known) => known,
+            // Another version of Coffer wrote the meta: the info names the one of this version.
+            None => repository.write_meta(&id, &content).await?,
+        };
+        let cluster = self.meta.view(|state| state.cluster_id.clone());
+        let info = snapshot::info(&job, manifests, meta, cluster);
+        let bases = self.bases(job.id).await?.map(Bases::ids).unwrap_or_default();
+        let written = repository.commit(info, snapshot::origin(&job), &bases).await;
+        if written.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
+            // Should it be the meta that lacks, the next try finds it.
+            repository.write_meta(&id, &content).await?;
+        }
+        written
+    }
+
+    pub(super) async fn remove_leftovers(&self, job: JobId) -> Result<()> {
+        let job = self.backup(job)?;
+        let id = SnapshotId::new(&job.label, &job.timestamp)?;
+        let packs: PackPrefix = job.pack_prefix.parse()?;
+        let meta = snapshot::meta(&job);
+        match self.open((job.id, Key::Leftovers), job.repository).await {
+            Ok(repository) => {
+                let remover = self.meta.view(|state| lease::remover(state, self.clock.now_ms()));
+                let remove = || async {
+                    match job.times.transfer_finished {
+                        0 => repository.delete_leftovers(&id, &packs, &meta).await,
+                        _ => repository.withdraw(&id, &packs, &meta, &remover).await,
+                    }
+                };
+                remove().await?;
+                // A broker may have been finishing a write when its backend was stopped.
+                tokio::time::sleep(LAST_WRITES).await;
+                remove().await
+            }
+            // Nobody knows any more where it was. One that is known and not found may only be unmounted.
+            Err(_) if !self.meta.view(|state| state.repositories.contains_key(&job.repository)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+pub(super) async fn within<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timeout(format!("the repository took longer than {} s", REPOSITORY_WITHIN.as_secs()));
+    tokio::time::timeout(REPOSITORY_WITHIN, work).await.map_err(late)?
+}

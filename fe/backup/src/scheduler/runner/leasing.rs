@@ -1,0 +1,119 @@
+//! Holds a job's repository lease while this leader drives the job, and secures the bases of an incremental backup under it.
+//!
+//! Only an incremental backup waits for its lease. A restore must also work from storage that is full or refuses writes, and
+//! the uploads of a full backup are safe for a week without one.
+
+use super::commit::within;
+use super::{Runner, gone};
+use crate::action::Key;
+use crate::bases::{Bases, Candidates};
+use crate::lease;
+use coffer_proto::ids::{JobId, RepositoryId};
+use coffer_repo::SnapshotId;
+use coffer_stdx::Result;
+use std::time::Duration;
+use tokio::sync::{Mutex, OnceCell};
+
+/// Renewals per lease duration.
+const RENEWALS: u32 = 6;
+/// Longest wait before a failed renewal is retried.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+/// A job ends without releasing its lease if that takes longer. The lease then expires.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(crate) struct Leasing {
+    bases: OnceCell<Bases>,
+    /// Locked during each write, so that no renewal overtakes the release.
+    held: Mutex<Held>,
+}
+
+#[derive(Default)]
+struct Held {
+    bases: Vec<SnapshotId>,
+    released: bool,
+}
+
+impl Runner {
+    /// Renews the lease for as long as the job is active.
+    pub(crate) async fn keep_lease(self, job: JobId) {
+        let mut outcome = match self.bases(job).await {
+            Ok(None) => within(self.write_lease(job, None)).await,
+            leased => leased.map(drop),
+        };
+        loop {
+            let mut pause = Duration::from_secs(self.config.repository_lease_s.get()) / RENEWALS;
+            if let Err(error) = outcome {
+                tracing::warn!(job = job.0, %error, "cannot write the job's lease to the repository");
+                pause = pause.min(RETRY_AFTER);
+            }
+            tokio::time::sleep(pause).await;
+            outcome = within(self.write_lease(job, None)).await;
+        }
+    }
+
+    /// The bases of an active incremental backup. The first call chooses and leases them.
+    pub(super) async fn bases(&self, id: JobId) -> Result<Option<&Bases>> {
+        if !self.meta.view(|state| state.backups.get(&id).is_some_and(|job| job.incremental && !job.state.is_over())) {
+            return Ok(None);
+        }
+        self.leasing.bases.get_or_try_init(|| within(self.secure_bases(id))).await.map(Some)
+    }
+
+    async fn secure_bases(&self, id: JobId) -> Result<Bases> {
+        let job = self.backup(id)?;
+        let repository = self.open((id, Key::Meta), job.repository).await?;
+        let candidates = self.meta.view(|state| Candidates::of(state, &job));
+        let chosen = candidates.choose(&repository, &job).await?;
+        let ids = chosen.iter().map(|base| base.id.clone()).collect();
+        self.write_lease(id, Some(ids)).await?;
+        let mut claimed = Vec::new();
+        for base in chosen {
+            if repository.claim_base(&base.id).await? {
+                claimed.push(base);
+            }
+        }
+        candidates.index(&repository, &job, claimed).await
+    }
+
+    /// The repository and the name of the lease. `None` if the repository is READ ONLY or was dropped.
+    fn lease_location(&self, id: JobId) -> Option<(RepositoryId, String)> {
+        self.meta.view(|state| {
+            let job = state.job(id)?;
+            let repository = state.repositories.get(&job.repository()).filter(|found| !found.read_only)?;
+            Some((repository.id, lease::name(state, job)))
+        })
+    }
+
+    async fn write_lease(&self, id: JobId, new_bases: Option<Vec<SnapshotId>>) -> Result<()> {
+        let Some((repository, name)) = self.lease_location(id) else { return Ok(()) };
+        let mut held = self.leasing.held.lock().await;
+        if held.released || !self.meta.view(|state| state.job(id).is_some_and(|job| job.is_active())) {
+            return Ok(());
+        }
+        if let Some(bases) = new_bases {
+            held.bases = bases;
+        }
+        let duration_ms = self.config.repository_lease_s.get() * 1_000;
+        let content = self
+            .meta
+            .view(|state| lease::content(state, state.job(id).ok_or_else(|| gone(id))?, &held.bases, duration_ms))?;
+        self.open((id, Key::Meta), repository).await?.put_lease(&name, &content).await
+    }
+
+    /// Releases the lease, which an earlier leader may have taken.
+    pub(crate) async fn release_lease(&self, id: JobId) {
+        let Some((repository, name)) = self.lease_location(id) else { return };
+        let release = async {
+            if std::mem::replace(&mut self.leasing.held.lock().await.released, true) {
+                return Ok(());
+            }
+            self.open((id, Key::Meta), repository).await?.release_lease(&name).await
+        };
+        match tokio::time::timeout(RELEASE_TIMEOUT, release).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(job = id.0, %error, "cannot release the job's lease; it will expire"),
+            Err(_) => tracing::warn!(job = id.0, "releasing the job's lease timed out; it will expire"),
+        }
+    }
+}

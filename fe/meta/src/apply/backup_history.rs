@@ -1,0 +1,29 @@
+//! Records what a backup stored: its totals after the upload, and its place in the history when it finishes.
+
+use crate::catalog::job::BackupState;
+use crate::feature_version;
+use crate::state::State;
+use coffer_proto::ids::{JobId, PartitionId};
+use std::collections::BTreeSet;
+
+/// Called after each state change of a backup.
+pub(super) fn after_step(state: &mut State, id: JobId) {
+    let Some(job) = state.backups.get_mut(&id).filter(|_| state.rules >= feature_version::INCREMENTAL) else { return };
+    if let BackupState::SaveMeta { manifests } = &job.state {
+        job.bytes = manifests.iter().map(|part| part.data_bytes).sum();
+        job.files = manifests.iter().map(|part| part.files).sum();
+        job.reused = manifests.iter().map(|part| part.reused_bytes).sum();
+    }
+    if job.state == BackupState::Finished
+        && !job.metadata_only
+        && let Some(database) = state.databases.get(&job.db)
+        && let Some(repository) = state.repositories.get(&job.repository)
+    {
+        let partitions: BTreeSet<&PartitionId> =
+            database.tables.values().flat_map(|table| table.partitions.keys()).collect();
+        let mut history = state.backup_history.remove(&job.db).unwrap_or_default();
+        history.record(job, repository, |partition| partitions.contains(partition));
+        state.backup_history.insert(job.db, history);
+        state.backup_history.retain(|db, _| state.databases.contains_key(db) || state.bin.contains_key(&db.0));
+    }
+}

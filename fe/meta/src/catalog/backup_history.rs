@@ -1,0 +1,111 @@
+//! The recent successful backups of a database: the bases of its next incremental backup.
+//!
+//! A record also proves lineage. It is part of this state, so its snapshot was taken from an ancestor of this state. A copied
+//! or rolled-back cluster may issue the same ids and versions again, but it has no record of the other branch's backups.
+
+use crate::catalog::cluster::Repository;
+use crate::catalog::job::BackupJob;
+use coffer_proto::ids::{JobId, PartitionId, RepositoryId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The history covers this many repositories, and a tablet has at most as many lasting compaction boundaries.
+const MAX_REPOSITORIES: usize = 8;
+/// Backups per repository that are remembered in case newer ones are dropped.
+const RECENT_BACKUPS: usize = 8;
+/// Most records per repository, counting older backups that are still the newest of some partition.
+const MAX_BACKUPS: usize = 256;
+/// A backup stops being a compaction boundary after this time.
+const BOUNDARY_LIFETIME_MS: u64 = 35 * 86_400_000;
+
+/// A finished backup with rows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PastBackup {
+    /// Its job.
+    pub job: JobId,
+    /// Its repository, which may have been dropped since.
+    pub repository: RepositoryId,
+    /// Recognises the repository when it is created again.
+    pub folder: String,
+    /// The snapshot's label.
+    pub label: String,
+    /// The snapshot's timestamp.
+    pub timestamp: String,
+    /// Tells the snapshot from another one with the same label and timestamp.
+    pub pack_prefix: String,
+    /// False if the backends' rows may come from another branch, so that only equal hashes may be reused.
+    pub same_lineage: bool,
+    /// Milliseconds since the epoch.
+    pub finished_ms: u64,
+    /// Counts the backups to this repository that had changes.
+    pub round: u64,
+    /// The partitions of which it is the newest backup in its repository.
+    pub versions: BTreeMap<PartitionId, u64>,
+}
+
+/// Newest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupHistory(Vec<PastBackup>);
+
+fn folder(repository: &Repository) -> String {
+    format!("{}/{}", repository.location.trim_end_matches('/'), repository.remote_name)
+}
+
+impl BackupHistory {
+    /// The last backup, to any repository.
+    pub fn newest(&self) -> Option<&PastBackup> {
+        self.0.first()
+    }
+
+    /// The backups that may be in a repository, newest first.
+    pub fn in_repository(&self, repository: &Repository) -> Vec<PastBackup> {
+        let folder = folder(repository);
+        self.0.iter().filter(|past| past.repository == repository.id || past.folder == folder).cloned().collect()
+    }
+
+    /// The version of a partition that was last backed up to each repository.
+    pub fn boundaries(&self, partition: PartitionId, now_ms: u64) -> impl Iterator<Item = u64> {
+        let current = self.0.iter().filter(move |past| now_ms.saturating_sub(past.finished_ms) < BOUNDARY_LIFETIME_MS);
+        current.filter_map(move |past| past.versions.get(&partition).copied())
+    }
+
+    /// Limits reuse of these backups to equal hashes.
+    pub fn break_lineage(&mut self) {
+        self.0.iter_mut().for_each(|past| past.same_lineage = false);
+    }
+
+    /// Adds a finished job, and forgets the partitions for which `exists` is false.
+    pub(crate) fn record(&mut self, job: &BackupJob, repository: &Repository, exists: impl Fn(&PartitionId) -> bool) {
+        let versions: BTreeMap<PartitionId, u64> =
+            job.loaded_partitions().map(|(_, partition)| (partition.id, partition.visible_version)).collect();
+        let (mut unchanged, mut round) = (0, 0);
+        for past in self.0.iter_mut().filter(|past| past.repository == repository.id) {
+            round = past.round.max(round);
+            unchanged += past.versions.iter().filter(|(id, version)| versions.get(id) == Some(version)).count();
+            past.versions.retain(|id, _| exists(id) && !versions.contains_key(id));
+        }
+        let newest = PastBackup {
+            job: job.id,
+            repository: repository.id,
+            folder: folder(repository),
+            label: job.label.clone(),
+            timestamp: job.timestamp.clone(),
+            pack_prefix: job.pack_prefix.clone(),
+            same_lineage: true,
+            finished_ms: job.times.finished,
+            round: round + u64::from(unchanged < versions.len()),
+            versions,
+        };
+        self.0.insert(0, newest);
+        let mut kept: BTreeMap<RepositoryId, usize> = BTreeMap::new();
+        self.0.retain(|past| {
+            if kept.len() == MAX_REPOSITORIES && !kept.contains_key(&past.repository) {
+                return false;
+            }
+            let count = kept.entry(past.repository).or_default();
+            let keep = *count < if past.versions.is_empty() { RECENT_BACKUPS } else { MAX_BACKUPS };
+            *count += usize::from(keep);
+            keep
+        });
+    }
+}
