@@ -249,7 +249,7 @@ async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
         complete(&repository).await;
         if dies {
             let dying = Faulty::new(Arc::clone(&store), |call| {
-                call.path.contains("/packs").then(|| Error::unavailable("killed"))
+                (call.operation == "delete" && call.path.contains("/packs")).then(|| Error::unavailable("killed"))
             });
             remove(&Repository::open(Arc::new(dying), "r").await.unwrap(), &sample::id()).await.unwrap_err();
         }
@@ -321,8 +321,9 @@ async fn no_damage_makes_a_drop_or_a_cleanup_delete_another_jobs_objects() {
 async fn a_resumed_drop_spares_a_backup_committed_in_between() {
     let (store, repository) = empty().await;
     repository.write_info(&upload(&repository).await.0).await.unwrap();
-    let dying =
-        Faulty::new(Arc::clone(&store), |call| call.path.contains("/packs").then(|| Error::unavailable("killed")));
+    let dying = Faulty::new(Arc::clone(&store), |call| {
+        (call.operation == "delete" && call.path.contains("/packs")).then(|| Error::unavailable("killed"))
+    });
     remove(&Repository::open(Arc::new(dying), "r").await.unwrap(), &sample::id()).await.unwrap_err();
     let (theirs, meta) = upload(&repository).await;
     repository.write_info(&theirs).await.unwrap();
