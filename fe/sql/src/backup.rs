@@ -1,7 +1,8 @@
-//! BACKUP, RESTORE, and cancelling them.
+//! BACKUP, RESTORE, PRUNE, their EXPLAIN and CANCEL forms, and statements about one snapshot.
 
 use crate::ast::{
-    Backup, BackupStatement, Cancel, DropSnapshot, ObjectName, Objects, Restore, RowOperator, Statement, TableRef,
+    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, ObjectName, Objects, Restore, RestoreDatabase,
+    RowOperator, Statement, TableRef,
 };
 use crate::cursor::Cursor;
 use crate::names;
@@ -9,24 +10,58 @@ use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 use std::collections::BTreeSet;
 
+/// BACKUP, RESTORE or PRUNE; `explain` if EXPLAIN came before it.
+pub(super) fn parse(cursor: &mut Cursor<'_>, explain: bool) -> Result<Statement> {
+    Ok(Statement::Backup(if cursor.eat("PRUNE") {
+        cursor.need("REPOSITORY")?;
+        let repository = cursor.name("a repository name")?;
+        if explain { BackupStatement::ExplainPrune { repository } } else { BackupStatement::Prune { repository } }
+    } else if cursor.eat_all(&["RESTORE", "DATABASE"]) {
+        let restore = restore_database(cursor)?;
+        if explain {
+            BackupStatement::ExplainRestoreDatabase(restore)
+        } else {
+            BackupStatement::RestoreDatabase(restore)
+        }
+    } else if cursor.is("RESTORE") {
+        let restore = restore(cursor)?;
+        if explain { BackupStatement::ExplainRestore(restore) } else { BackupStatement::Restore(restore) }
+    } else {
+        let backup = backup(cursor)?;
+        if explain { BackupStatement::ExplainBackup(backup) } else { BackupStatement::Backup(backup) }
+    }))
+}
+
+/// Whether the EXPLAIN at the cursor is followed by a statement of [`parse`]. `EXPLAIN backup [ALL]` describes a table.
+pub(super) fn follows_explain(cursor: &Cursor<'_>) -> bool {
+    let names_table = cursor.nth_word(2).is_none() || (cursor.is_nth(2, "ALL") && *cursor.nth(3) == Token::EOF);
+    !names_table && ["BACKUP", "RESTORE", "PRUNE"].iter().any(|word| cursor.is_nth(1, word))
+}
+
 /// `BACKUP [DATABASE db] SNAPSHOT [db.]label TO repo [{ON | EXCLUDE} (tables)] [PROPERTIES (...)]`.
-pub(super) fn backup(cursor: &mut Cursor<'_>) -> Result<Statement> {
+fn backup(cursor: &mut Cursor<'_>) -> Result<Backup> {
     cursor.need("BACKUP")?;
     refuse_scope(cursor, "BACKUP")?;
     let database = if cursor.eat("DATABASE") { Some(cursor.name("a database name")?) } else { None };
     let label = in_database(label(cursor)?, database)?;
     cursor.need("TO")?;
     let repository = cursor.name("a repository name")?;
+    let objects = objects_to_back_up(cursor)?;
+    let properties = cursor.optional_properties()?;
+    Ok(Backup { label, repository, objects, properties })
+}
+
+/// `[{ON | EXCLUDE} (tables)]`, without aliases.
+pub(super) fn objects_to_back_up(cursor: &mut Cursor<'_>) -> Result<Objects> {
     let objects = objects(cursor)?;
     if let Some(table) = refs(&objects).iter().find(|table| table.alias.is_some()) {
         return Err(Error::invalid(format!("Can not set alias for table in Backup Command: {}", table.table)));
     }
-    let properties = cursor.optional_properties()?;
-    Ok(Statement::Backup(BackupStatement::Backup(Backup { label, repository, objects, properties })))
+    Ok(objects)
 }
 
 /// `RESTORE SNAPSHOT [db.]label FROM repo [DATABASE db [AS other]] [{ON | EXCLUDE} (tables)] [PROPERTIES (...)]`.
-pub(super) fn restore(cursor: &mut Cursor<'_>) -> Result<Statement> {
+fn restore(cursor: &mut Cursor<'_>) -> Result<Restore> {
     cursor.need("RESTORE")?;
     refuse_scope(cursor, "RESTORE")?;
     let mut label = label(cursor)?;
@@ -43,7 +78,25 @@ pub(super) fn restore(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let objects = objects(cursor)?;
     check_aliases(&objects)?;
     let properties = cursor.optional_properties()?;
-    Ok(Statement::Backup(BackupStatement::Restore(Restore { label, source, repository, objects, properties })))
+    Ok(Restore { label, source, repository, objects, properties })
+}
+
+/// `db [AS other] FROM repo [AS OF "time"] [{ON | EXCLUDE} (tables)] [PROPERTIES (...)]`, after RESTORE DATABASE.
+fn restore_database(cursor: &mut Cursor<'_>) -> Result<RestoreDatabase> {
+    let source = cursor.name("a database name")?;
+    let target = if cursor.eat("AS") { cursor.name("a database name")? } else { source.clone() };
+    names::check_database(&target)?;
+    cursor.need("FROM")?;
+    let repository = cursor.name("a repository name")?;
+    let mut as_of = None;
+    if cursor.eat("AS") {
+        cursor.need("OF")?;
+        as_of = Some(cursor.string("a quoted time")?);
+    }
+    let objects = objects(cursor)?;
+    check_aliases(&objects)?;
+    let properties = cursor.optional_properties()?;
+    Ok(RestoreDatabase { source, target, repository, as_of, objects, properties })
 }
 
 /// A label whose database stands elsewhere in the statement.
@@ -93,10 +146,25 @@ pub(super) fn cancel(cursor: &mut Cursor<'_>) -> Result<Statement> {
 
 /// `DROP SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`, behind DROP.
 pub(super) fn drop_snapshot(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let (label, repository, timestamp) = stored_snapshot(cursor, "DROP")?;
+    Ok(Statement::Backup(BackupStatement::DropSnapshot(DropSnapshot { label, repository, timestamp })))
+}
+
+/// `SNAPSHOT label ON repo [WHERE TIMESTAMP = "..."] SET [PROPERTIES] (...)`, after ALTER.
+pub(super) fn alter_snapshot(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    let (label, repository, timestamp) = stored_snapshot(cursor, "ALTER")?;
+    cursor.need("SET")?;
+    cursor.eat("PROPERTIES");
+    let properties = cursor.properties()?;
+    Ok(Statement::Backup(BackupStatement::AlterSnapshot(AlterSnapshot { label, repository, timestamp, properties })))
+}
+
+/// The label, repository and timestamp of `SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`.
+fn stored_snapshot(cursor: &mut Cursor<'_>, verb: &str) -> Result<(String, String, Option<String>)> {
     let label = label(cursor)?;
     if let Some(database) = label.database {
         return Err(Error::invalid(format!(
-            "Cannot specify database name in DROP SNAPSHOT: {database}.{}. A label belongs to a repository",
+            "Cannot specify database name in {verb} SNAPSHOT: {database}.{}. A label belongs to a repository",
             label.name
         )));
     }
@@ -108,7 +176,7 @@ pub(super) fn drop_snapshot(cursor: &mut Cursor<'_>) -> Result<Statement> {
         cursor.need_token(&Token::Eq)?;
         timestamp = Some(cursor.string("a quoted timestamp")?);
     }
-    Ok(Statement::Backup(BackupStatement::DropSnapshot(DropSnapshot { label: label.name, repository, timestamp })))
+    Ok((label.name, repository, timestamp))
 }
 
 fn label(cursor: &mut Cursor<'_>) -> Result<ObjectName> {

@@ -29,6 +29,7 @@ mod query;
 mod recycle_bin;
 mod repository;
 mod rows;
+mod schedule;
 mod session;
 mod show;
 mod show_empty;
@@ -121,12 +122,19 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if query::is_query(cursor) {
         return query::parse(cursor);
     }
+    if schedule::starts(cursor) {
+        return schedule::parse(cursor);
+    }
     let first = cursor.peek_word().unwrap_or_default().to_ascii_uppercase();
     if matches!(first.as_str(), "SET" | "DELETE" | "SHOW") {
         cursor.check_cost()?;
     }
     match first.as_str() {
         "SHOW" => show::parse(cursor),
+        "EXPLAIN" | "DESC" | "DESCRIBE" if backup::follows_explain(cursor) => {
+            cursor.skip();
+            backup::parse(cursor, true)
+        }
         "EXPLAIN" | "DESC" | "DESCRIBE" => query::explain(cursor),
         "INSERT" => insert::parse(cursor),
         "DELETE" => delete::parse(cursor),
@@ -136,8 +144,7 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
         "REVOKE" => account::revoke(cursor),
         "ADMIN" => admin::parse(cursor),
         "HELP" => admin::help(cursor),
-        "BACKUP" => backup::backup(cursor),
-        "RESTORE" => backup::restore(cursor),
+        "BACKUP" | "RESTORE" | "PRUNE" => backup::parse(cursor, false),
         "CANCEL" if cursor.eat_all(&["CANCEL", "DECOMMISSION", "BACKEND"]) => cluster::cancel_decommission(cursor),
         "CANCEL" => backup::cancel(cursor),
         "USE" | "SET" | "BEGIN" | "START" | "COMMIT" | "ROLLBACK" | "SAVEPOINT" | "SYNC" | "KILL" => {
@@ -162,6 +169,9 @@ fn definition(cursor: &mut Cursor<'_>) -> Result<Statement> {
     } else if cursor.is("DROP") && cursor.is_nth(1, "SNAPSHOT") {
         cursor.skip();
         backup::drop_snapshot(cursor)
+    } else if cursor.is("ALTER") && cursor.is_nth(1, "SNAPSHOT") {
+        cursor.skip();
+        backup::alter_snapshot(cursor)
     } else if cursor.eat("TRUNCATE") {
         table::truncate(cursor)
     } else if cursor.eat_all(&["ALTER", "SYSTEM"]) {

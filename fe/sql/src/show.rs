@@ -7,7 +7,7 @@ use crate::ast::{
 use crate::cursor::Cursor;
 use crate::rows::{conditions, exactly, filter, optional_like};
 use crate::table::optional_partitions;
-use crate::{account, known, show_empty};
+use crate::{account, known, schedule, show_empty};
 use coffer_fe_meta::error::{Error, Result};
 
 const BACKUP_WHERE: &str =
@@ -16,11 +16,13 @@ const RESTORE_WHERE: &str = "Where clause should like: LABEL = \"your_label_name
 const SNAPSHOT_WHERE: &str = "Where clause should looks like: SNAPSHOT = 'your_snapshot_name' \
                               [AND TIMESTAMP = '2018-04-18-19-19-10'] [AND SNAPSHOTTYPE = 'remote']";
 
-/// A SHOW statement. No two subjects start with the same words, so their order does not matter.
+/// A SHOW statement. BACKUP SCHEDULES must be tried before BACKUP; the order of the other subjects does not matter.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.need("SHOW")?;
     if let Some(show) = account::show(cursor)? {
         Ok(Statement::Account(show))
+    } else if let Some(show) = schedule::show(cursor)? {
+        Ok(Statement::Schedule(show))
     } else if let Some(show) = backup(cursor)? {
         Ok(Statement::Backup(show))
     } else if let Some(show) = cluster(cursor)? {

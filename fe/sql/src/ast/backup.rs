@@ -11,12 +11,26 @@ pub enum BackupStatement {
     Backup(Backup),
     /// RESTORE SNAPSHOT.
     Restore(Restore),
+    /// RESTORE DATABASE.
+    RestoreDatabase(RestoreDatabase),
     /// CANCEL BACKUP.
     CancelBackup(Cancel),
     /// CANCEL RESTORE.
     CancelRestore(Cancel),
     /// DROP SNAPSHOT.
     DropSnapshot(DropSnapshot),
+    /// ALTER SNAPSHOT.
+    AlterSnapshot(AlterSnapshot),
+    /// PRUNE REPOSITORY name.
+    Prune { repository: String },
+    /// EXPLAIN BACKUP.
+    ExplainBackup(Backup),
+    /// EXPLAIN RESTORE SNAPSHOT.
+    ExplainRestore(Restore),
+    /// EXPLAIN RESTORE DATABASE.
+    ExplainRestoreDatabase(RestoreDatabase),
+    /// EXPLAIN PRUNE REPOSITORY name.
+    ExplainPrune { repository: String },
     /// SHOW BACKUP [FROM db] [WHERE ...].
     ShowBackup { database: Option<String>, filter: RowFilter },
     /// SHOW [BRIEF] RESTORE [FROM db] [WHERE ...].
@@ -30,10 +44,19 @@ impl BackupStatement {
         match self {
             Self::Backup(_)
             | Self::Restore(_)
+            | Self::RestoreDatabase(_)
             | Self::CancelBackup(_)
             | Self::CancelRestore(_)
-            | Self::DropSnapshot(_) => false,
-            Self::ShowBackup { .. } | Self::ShowRestore { .. } | Self::ShowSnapshot { .. } => true,
+            | Self::DropSnapshot(_)
+            | Self::AlterSnapshot(_)
+            | Self::Prune { .. } => false,
+            Self::ExplainBackup(_)
+            | Self::ExplainRestore(_)
+            | Self::ExplainRestoreDatabase(_)
+            | Self::ExplainPrune { .. }
+            | Self::ShowBackup { .. }
+            | Self::ShowRestore { .. }
+            | Self::ShowSnapshot { .. } => true,
         }
     }
 }
@@ -54,6 +77,19 @@ pub struct Restore {
     /// The database that the snapshot must be of.
     pub source: Option<String>,
     pub repository: String,
+    pub objects: Objects,
+    pub properties: Properties,
+}
+
+/// `RESTORE DATABASE source [AS target] FROM repo [AS OF "time"]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreDatabase {
+    /// The database's name when it was backed up.
+    pub source: String,
+    /// The database to restore into; equal to `source` without AS.
+    pub target: String,
+    pub repository: String,
+    pub as_of: Option<String>,
     pub objects: Objects,
     pub properties: Properties,
 }
@@ -107,4 +143,14 @@ pub struct DropSnapshot {
     pub repository: String,
     /// All of the label when absent.
     pub timestamp: Option<String>,
+}
+
+/// `ALTER SNAPSHOT label ON repo [WHERE TIMESTAMP = "..."] SET (...)`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AlterSnapshot {
+    pub label: String,
+    pub repository: String,
+    /// Every snapshot of the label when absent.
+    pub timestamp: Option<String>,
+    pub properties: Properties,
 }

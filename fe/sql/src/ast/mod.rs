@@ -8,18 +8,22 @@ mod database;
 mod dml;
 mod recycle_bin;
 mod repository;
+mod schedule;
 mod session;
 mod table;
 mod view;
 
 pub use account::{AccountStatement, GrantOn, Granted, GrantsOf};
-pub use backup::{Backup, BackupStatement, Cancel, DropSnapshot, Objects, Restore, TableRef};
+pub use backup::{
+    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, Objects, Restore, RestoreDatabase, TableRef,
+};
 pub use clauses::{Properties, RowCondition, RowFilter, RowOperator};
 pub use cluster::{AlterSystem, ClusterStatement, NodeConfig};
 pub use database::DatabaseStatement;
 pub use dml::{Delete, Insert};
 pub use recycle_bin::{BinKind, Recover, RecycleBinStatement};
 pub use repository::{CreateRepository, RepositoryAccess, RepositoryStatement};
+pub use schedule::{CreateSchedule, ScheduleStatement, ScheduleTiming, ScheduleUnit};
 pub use session::{SessionStatement, TableLock};
 pub use table::{
     AddPartitions, BoundText, ColumnChange, CreateTable, Index, PartitionBy, PartitionDef, PartitionValues, Place,
@@ -50,6 +54,8 @@ pub enum Statement {
     RecycleBin(RecycleBinStatement),
     /// Backup repositories.
     Repository(RepositoryStatement),
+    /// Backup schedules.
+    Schedule(ScheduleStatement),
     /// Sessions, connections and MySQL client compatibility.
     Session(SessionStatement),
     /// Tables, with their columns, indexes, partitions and tablets.
@@ -59,7 +65,8 @@ pub enum Statement {
 }
 
 impl Statement {
-    /// Whether this is a SHOW statement: it returns rows and changes nothing. False for [`NodeConfig`], which can also set options.
+    /// Whether this is a SHOW statement, or EXPLAIN of BACKUP, RESTORE or PRUNE: it returns rows and changes nothing.
+    /// False for [`NodeConfig`], which can also set options.
     pub fn is_show(&self) -> bool {
         match self {
             Self::Query(_) | Self::Insert(_) | Self::Delete(_) => false,
@@ -69,6 +76,7 @@ impl Statement {
             Self::Database(statement) => statement.is_show(),
             Self::RecycleBin(statement) => statement.is_show(),
             Self::Repository(statement) => statement.is_show(),
+            Self::Schedule(statement) => statement.is_show(),
             Self::Session(statement) => statement.is_show(),
             Self::Table(statement) => statement.is_show(),
             Self::View(statement) => statement.is_show(),

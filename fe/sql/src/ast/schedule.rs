@@ -24,6 +24,20 @@ pub enum ScheduleStatement {
     ShowCreate { name: String },
 }
 
+impl ScheduleStatement {
+    pub(super) fn is_show(&self) -> bool {
+        match self {
+            Self::Create(_)
+            | Self::Alter { .. }
+            | Self::Pause { .. }
+            | Self::Resume { .. }
+            | Self::Run { .. }
+            | Self::Drop { .. } => false,
+            Self::Show { .. } | Self::ShowCreate { .. } => true,
+        }
+    }
+}
+
 /// `CREATE BACKUP SCHEDULE [IF NOT EXISTS] name FOR {DATABASE db | ALL DATABASES} TO repo [objects] timing [PROPERTIES (...)]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateSchedule {

@@ -1,8 +1,9 @@
-//! BACKUP, RESTORE, CANCEL.
+//! BACKUP, RESTORE, PRUNE, EXPLAIN, CANCEL and snapshots.
 
-use super::{name, names, not_supported, properties, refused, same, syntax};
+use super::{good, name, names, not_supported, properties, refused, same, syntax};
 use crate::ast::{
-    Backup, BackupStatement, Cancel, DropSnapshot, Objects, Restore, RowCondition, RowOperator, Statement, TableRef,
+    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, Objects, Restore, RestoreDatabase, RowCondition,
+    RowOperator, Statement, TableRef, TableStatement,
 };
 
 fn table(name: &str, partitions: &[&str], alias: Option<&str>) -> TableRef {
@@ -186,4 +187,84 @@ fn cancels() {
         ("cancel backup from d where label > 'x'", "label > 'x'"),
     ]);
     not_supported(&["cancel load where label = 'x'"]);
+}
+
+#[test]
+fn restores_of_databases() {
+    let newest = RestoreDatabase {
+        source: "d".to_owned(),
+        target: "d".to_owned(),
+        repository: "r".to_owned(),
+        as_of: None,
+        objects: Objects::All,
+        properties: properties(&[]),
+    };
+    let earlier = RestoreDatabase {
+        target: "e".to_owned(),
+        as_of: Some("t".to_owned()),
+        objects: Objects::On(vec![table("a", &[], Some("b"))]),
+        properties: properties(&[("k", "v")]),
+        ..newest.clone()
+    };
+    let statement = |restore| Statement::Backup(BackupStatement::RestoreDatabase(restore));
+    same(&[
+        ("RESTORE DATABASE d FROM r", statement(newest)),
+        ("restore database d as e from r as of 't' on (a as b) properties (k = v)", statement(earlier)),
+    ]);
+    refused(&[
+        ("restore database d as `a b` from r", "Incorrect database name"),
+        ("restore database d from r on (a as b, b)", "Duplicated alias name: b"),
+    ]);
+    syntax(&[("restore database d from r as e", "e'"), ("restore database d from r as of 5", "5'")]);
+}
+
+#[test]
+fn holds() {
+    let hold = |timestamp: Option<&str>| {
+        Statement::Backup(BackupStatement::AlterSnapshot(AlterSnapshot {
+            label: "l".to_owned(),
+            repository: "r".to_owned(),
+            timestamp: timestamp.map(str::to_owned),
+            properties: properties(&[("hold", "true")]),
+        }))
+    };
+    same(&[
+        ("ALTER SNAPSHOT l ON r SET ('hold' = 'true')", hold(None)),
+        ("alter snapshot l on r where timestamp = 't' set properties (hold = true)", hold(Some("t"))),
+    ]);
+    refused(&[("alter snapshot d.l on r set (hold = true)", "Cannot specify database name in ALTER SNAPSHOT")]);
+    syntax(&[("alter snapshot l on r", "'")]);
+}
+
+#[test]
+fn explain_takes_the_same_statements_and_only_reads() {
+    for sql in [
+        "backup snapshot l to r",
+        "backup database d snapshot l to r",
+        "restore snapshot l from r",
+        "restore database d from r",
+        "prune repository r",
+    ] {
+        let Statement::Backup(plain) = good(sql) else { panic!("{sql}") };
+        let expected = Statement::Backup(match plain {
+            BackupStatement::Backup(backup) => BackupStatement::ExplainBackup(backup),
+            BackupStatement::Restore(restore) => BackupStatement::ExplainRestore(restore),
+            BackupStatement::RestoreDatabase(restore) => BackupStatement::ExplainRestoreDatabase(restore),
+            BackupStatement::Prune { repository } => BackupStatement::ExplainPrune { repository },
+            other => panic!("{sql}: {other:?}"),
+        });
+        assert_eq!(good(&format!("explain {sql}")), expected);
+        assert!(expected.is_show() && !good(sql).is_show(), "{sql}");
+    }
+    not_supported(&["explain backup all external catalogs snapshot l to r"]);
+    syntax(&[("prune r", "r'"), ("explain prune repository", "'")]);
+}
+
+#[test]
+fn explain_describes_tables_that_are_named_like_statements() {
+    for table in ["backup", "restore", "prune", "backup.snapshot"] {
+        for sql in [format!("explain {table}"), format!("desc {table} all;")] {
+            assert_eq!(good(&sql), Statement::Table(TableStatement::Describe(name(table))), "{sql}");
+        }
+    }
 }

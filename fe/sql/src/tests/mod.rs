@@ -6,6 +6,7 @@ mod definitions;
 mod jobs;
 mod queries;
 mod robust;
+mod schedules;
 mod shows;
 
 use crate::ast::{ObjectName, Properties, RowCondition, RowFilter, RowOperator, Statement};
