@@ -1,5 +1,8 @@
 //! Turns a snapshot and a RESTORE statement into the tables to create or replace, with their placement and sizes.
 
+pub mod as_of;
+pub mod changes;
+pub mod choose;
 pub(crate) mod compare;
 #[cfg(test)]
 pub(crate) mod fixtures;

@@ -39,7 +39,7 @@ pub enum Overwrite {
 /// Checked properties.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Which backup of the label.
+    /// Which backup of the label; empty if `backup_timestamp` was not given.
     pub timestamp: String,
     /// Replicas.
     pub replicas: Replicas,
@@ -64,8 +64,11 @@ pub struct Options {
 /// Check the properties of a RESTORE.
 pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> {
     let mut left = lower_keys(properties);
-    let timestamp =
-        left.remove("backup_timestamp").ok_or_else(|| Error::invalid("Missing backup_timestamp property"))?;
+    let timestamp = left.remove("backup_timestamp");
+    // Often an unset variable in a script, which must not select a snapshot.
+    if timestamp.as_deref() == Some("") {
+        return Err(Error::invalid("backup_timestamp is empty: take it from SHOW SNAPSHOT, or omit the property"));
+    }
     let number = left.remove("replication_num").map(|value| replicas("replication_num", &value)).transpose()?;
     let allocation = left.remove("replication_allocation").map(|value| allocation(&value)).transpose()?;
     if number.is_some() && allocation.is_some() {
@@ -117,7 +120,7 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
         None => Replicas::AsBackedUp,
     };
     Ok(Options {
-        timestamp,
+        timestamp: timestamp.unwrap_or_default(),
         replicas,
         reserve_dynamic,
         reserve_colocate,
@@ -190,8 +193,13 @@ mod tests {
     }
 
     #[test]
+    fn the_timestamp_may_be_absent_but_not_empty() {
+        assert_eq!(read(&Properties::new(), 1).unwrap().timestamp, "");
+        assert!(read(&Properties::from([("backup_timestamp".to_owned(), String::new())]), 1).is_err());
+    }
+
+    #[test]
     fn others_are_refused_with_the_known_texts() {
-        assert_eq!(read(&Properties::new(), 1).unwrap_err().message(), "Missing backup_timestamp property");
         for (key, value, text) in [
             ("replication_num", "0", "Invalid replication_num value: 0"),
             ("replication_num", "x", "Invalid replication_num value: x"),

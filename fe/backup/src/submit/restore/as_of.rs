@@ -1,0 +1,91 @@
+//! The time of `RESTORE DATABASE ... AS OF`. Pure.
+
+use chrono::{NaiveDate, NaiveDateTime};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_table::zone::{to_utc_seconds, zone};
+
+/// Formats that a time zone may follow, longest first.
+const FORMATS: [&str; 4] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M", "%Y-%m-%dT%H:%M"];
+/// The last second of 9999. Snapshot timestamps sort as text up to there.
+const MAX_SECONDS: u64 = 253_402_300_799;
+/// Characters of an invalid time that the error quotes.
+const MAX_QUOTED_CHARS: usize = 64;
+
+/// The last millisecond since 1970 UTC that `text` includes. A time without a fraction includes its whole second.
+pub fn parse(text: &str, session_zone: &str) -> Result<u64> {
+    last_ms(text.trim(), session_zone).ok_or_else(|| {
+        let quoted: String = text.chars().take(MAX_QUOTED_CHARS).collect();
+        Error::invalid(format!(
+            "Invalid AS OF time '{quoted}': write a time since 1970 as \"2026-11-22 16:18:12\" (session time zone), \
+             \"2026-11-22 16:18:12+08:00\" or \"2026-11-22-16-18-12\" (UTC, as in SHOW SNAPSHOT)"
+        ))
+    })
+}
+
+fn last_ms(text: &str, session_zone: &str) -> Option<u64> {
+    let (local, suffix) = split(text)?;
+    let name = match suffix.trim() {
+        "" => session_zone,
+        "Z" | "z" => "UTC",
+        given => given,
+    };
+    let local = local.and_utc();
+    let seconds = to_utc_seconds(local.timestamp().checked_mul(1_000_000)?, zone(name).ok()?)?;
+    let millis = if text.contains('.') { local.timestamp_subsec_millis().min(999) } else { 999 };
+    Some(u64::try_from(seconds).ok()?.min(MAX_SECONDS) * 1_000 + u64::from(millis))
+}
+
+/// The wall-clock time and the name of its zone, which may be empty.
+fn split(text: &str) -> Option<(NaiveDateTime, &str)> {
+    if let Ok(time) = NaiveDateTime::parse_from_str(text, "%Y-%m-%d-%H-%M-%S") {
+        return Some((time, "UTC"));
+    }
+    if let Ok(date) = NaiveDate::parse_from_str(text, "%Y-%m-%d") {
+        return Some((date.and_hms_opt(0, 0, 0)?, ""));
+    }
+    FORMATS.iter().find_map(|format| NaiveDateTime::parse_and_remainder(text, format).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_repo::layout::timestamp_text;
+
+    #[test]
+    fn a_time_is_in_the_session_zone_unless_it_names_another() {
+        for (text, utc, millis) in [
+            ("2026-11-22 16:18:12", "2026-11-22-15-18-12", 999),
+            ("2026-11-22 16:18:12.25", "2026-11-22-15-18-12", 250),
+            ("2026-11-22 16:18:12.000", "2026-11-22-15-18-12", 0),
+            ("2026-11-22 16:18", "2026-11-22-15-18-00", 999),
+            (" 2026-11-22 ", "2026-11-21-23-00-00", 999),
+            ("2026-11-22-16-18-12", "2026-11-22-16-18-12", 999),
+            ("2026-11-22T16:18:12Z", "2026-11-22-16-18-12", 999),
+            ("2026-11-22 16:18:12-05:30", "2026-11-22-21-48-12", 999),
+            ("2026-11-22 16:18:12 Asia/Shanghai", "2026-11-22-08-18-12", 999),
+            ("9999-12-31 23:59:59 -08:00", "9999-12-31-23-59-59", 999),
+            // Skipped and repeated by daylight saving.
+            ("2026-03-29 02:30:00", "2026-03-29-01-00-00", 999),
+            ("2026-10-25 02:30:00", "2026-10-25-00-30-00", 999),
+        ] {
+            let ms = parse(text, "Europe/Berlin").unwrap();
+            assert_eq!((timestamp_text(ms).as_str(), ms % 1_000), (utc, millis), "{text}");
+        }
+    }
+
+    #[test]
+    fn anything_else_is_refused() {
+        for text in [
+            "",
+            "昨天",
+            "2026-02-30",
+            "2026-11-22-16",
+            "26-11-22",
+            "1969-12-31 23:59:59",
+            "2026-11-22 16:18:61",
+            "2026-11-22 04:18:12 PM",
+        ] {
+            assert!(parse(text, "UTC").unwrap_err().message().starts_with("Invalid AS OF time"), "{text}");
+        }
+    }
+}
