@@ -6,7 +6,7 @@ use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
     account, backup, cluster, ddl, delete, filter, help, insert, names, node_config, privilege, query, recycle_bin,
-    repository, restore, settings, show, variables, view,
+    repository, restore, schedule, settings, show, variables, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::error::{Error, Result, database_denied};
@@ -29,6 +29,7 @@ pub async fn execute(context: &Context, session: &mut Session, statement: Statem
         Statement::Database(statement) => run_database(context, session, statement).await,
         Statement::RecycleBin(statement) => run_recycle_bin(context, session, statement).await,
         Statement::Repository(statement) => run_repository(context, session, statement).await,
+        Statement::Schedule(statement) => schedule::execute(context, session, statement).await,
         Statement::Session(statement) => run_session(context, session, statement),
         Statement::Table(statement) => run_table(context, session, statement).await,
         Statement::View(statement) => run_view(context, session, statement).await,
@@ -39,9 +40,16 @@ async fn run_backup(context: &Context, session: &Session, statement: BackupState
     match statement {
         BackupStatement::Backup(backup) => backup::backup(context, session, backup).await,
         BackupStatement::Restore(restore) => restore::restore(context, session, restore).await,
+        BackupStatement::RestoreDatabase(restore) => restore::restore_database(context, session, &restore).await,
         BackupStatement::CancelBackup(what) => backup::cancel(context, session, &what).await,
         BackupStatement::CancelRestore(what) => restore::cancel(context, session, &what).await,
         BackupStatement::DropSnapshot(drop) => backup::drop_snapshot(context, drop).await,
+        BackupStatement::AlterSnapshot(alter) => backup::alter_snapshot(context, &alter).await,
+        BackupStatement::Prune { repository } => backup::prune_repository(context, &repository, false).await,
+        BackupStatement::ExplainBackup(backup) => backup::explain_backup(context, session, &backup).await,
+        BackupStatement::ExplainRestore(restore) => restore::explain_snapshot(context, session, &restore).await,
+        BackupStatement::ExplainRestoreDatabase(restore) => restore::explain_database(context, session, &restore).await,
+        BackupStatement::ExplainPrune { repository } => backup::prune_repository(context, &repository, true).await,
         BackupStatement::ShowBackup { database, filter } => {
             backup::show(context, session, database.as_deref(), &filter)
         }

@@ -58,6 +58,7 @@ fn need(statement: &Statement) -> Need<'_> {
         Statement::Database(statement) => need_of_database(statement),
         Statement::RecycleBin(statement) => need_of_recycle_bin(statement),
         Statement::Repository(statement) => need_of_repository(statement),
+        Statement::Schedule(_) => Need::Global(&[Admin]),
         Statement::Session(statement) => need_of_session(statement),
         Statement::Table(statement) => need_of_table(statement),
         Statement::View(statement) => need_of_view(statement),
@@ -68,9 +69,16 @@ fn need_of_backup(statement: &BackupStatement) -> Need<'_> {
     match statement {
         BackupStatement::Backup(_)
         | BackupStatement::Restore(_)
+        | BackupStatement::RestoreDatabase(_)
         | BackupStatement::CancelBackup(_)
         | BackupStatement::CancelRestore(_)
         | BackupStatement::DropSnapshot(_)
+        | BackupStatement::AlterSnapshot(_)
+        | BackupStatement::Prune { .. }
+        | BackupStatement::ExplainBackup(_)
+        | BackupStatement::ExplainRestore(_)
+        | BackupStatement::ExplainRestoreDatabase(_)
+        | BackupStatement::ExplainPrune { .. }
         | BackupStatement::ShowBackup { .. }
         | BackupStatement::ShowRestore { .. }
         | BackupStatement::ShowSnapshot { .. } => Need::Global(&[Admin]),

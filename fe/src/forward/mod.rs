@@ -25,7 +25,7 @@ use crate::exec::{self, Answer, Context, Session, Unclear, privilege};
 use coffer_fe_meta::error::{Error, Reason, Result};
 use coffer_fe_meta::limits;
 use coffer_fe_raft::Leader;
-use coffer_fe_sql::ast::{SessionStatement, Statement, TableStatement};
+use coffer_fe_sql::ast::{BackupStatement, SessionStatement, Statement, TableStatement};
 use coffer_mysql::Column;
 use deadline::Patience;
 use route::Place;
@@ -91,6 +91,9 @@ pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Re
             catch_up(context, session).await?;
         }
         return exec::columns(context, session, query).await;
+    }
+    if matches!(statement, Statement::Backup(BackupStatement::Prune { .. })) {
+        return Ok(exec::backup::PRUNE_COLUMNS.into_iter().map(str::to_owned).map(Column::text).collect());
     }
     let has_rows = statement.is_show()
         || matches!(

@@ -35,6 +35,7 @@ pub(super) fn of(statement: &Statement) -> Place {
         Statement::Database(statement) => of_database(statement),
         Statement::RecycleBin(statement) => of_recycle_bin(statement),
         Statement::Repository(statement) => of_repository(statement),
+        Statement::Schedule(_) => Place::Leader,
         Statement::Session(statement) => of_session(statement),
         Statement::Table(statement) => of_table(statement),
         Statement::View(statement) => of_view(statement),
@@ -60,9 +61,16 @@ fn of_backup(statement: &BackupStatement) -> Place {
     match statement {
         BackupStatement::Backup(_)
         | BackupStatement::Restore(_)
+        | BackupStatement::RestoreDatabase(_)
         | BackupStatement::CancelBackup(_)
         | BackupStatement::CancelRestore(_)
         | BackupStatement::DropSnapshot(_)
+        | BackupStatement::AlterSnapshot(_)
+        | BackupStatement::Prune { .. }
+        | BackupStatement::ExplainBackup(_)
+        | BackupStatement::ExplainRestore(_)
+        | BackupStatement::ExplainRestoreDatabase(_)
+        | BackupStatement::ExplainPrune { .. }
         | BackupStatement::ShowBackup { .. }
         | BackupStatement::ShowRestore { .. }
         | BackupStatement::ShowSnapshot { .. } => Place::Leader,
@@ -168,7 +176,8 @@ fn of_view(statement: &ViewStatement) -> Place {
     }
 }
 
-/// Whether a second run under the same request id does what the first did or nothing.
+/// Whether a second run under the same request id does what the first did or nothing. Statements that change only a repository,
+/// such as PRUNE and ALTER SNAPSHOT, are idempotent.
 pub(super) fn is_repeatable(statement: &Statement) -> bool {
     !matches!(statement, Statement::Insert(_))
 }
@@ -232,6 +241,22 @@ mod tests {
         assert!(is_repeatable(&parse("DROP TABLE t").unwrap()));
         assert!(!is_repeatable(&parse("INSERT INTO t VALUES (1)").unwrap()));
         assert!(changes(&parse("DROP TABLE t").unwrap()) && !changes(&parse("SHOW BACKENDS").unwrap()));
+    }
+
+    #[test]
+    fn backup_statements_are_retried_at_the_next_leader() {
+        for (text, writes) in [
+            ("PRUNE REPOSITORY r", true),
+            ("ALTER SNAPSHOT l ON r SET (hold = true)", true),
+            ("RESTORE DATABASE d FROM r", true),
+            ("RUN BACKUP SCHEDULE s", true),
+            ("EXPLAIN BACKUP SNAPSHOT l TO r", false),
+            ("SHOW BACKUP SCHEDULES", false),
+        ] {
+            let statement = parse(text).unwrap();
+            assert_eq!((of(&statement), changes(&statement)), (Place::Leader, writes), "{text}");
+            assert!(is_repeatable(&statement), "{text}");
+        }
     }
 
     #[test]

@@ -3,6 +3,9 @@
 mod acknowledged;
 mod directory;
 mod drop;
+mod explain;
+mod hold;
+mod prune_report;
 pub(in crate::exec) mod show;
 pub(in crate::exec) mod snapshots;
 
@@ -32,6 +35,9 @@ use std::time::Duration;
 
 pub use drop::drop_snapshot;
 pub(in crate::exec) use drop::{expire, prune};
+pub(in crate::exec) use explain::{explain_backup, simulate};
+pub(in crate::exec) use hold::alter_snapshot;
+pub(crate) use prune_report::{PRUNE_COLUMNS, prune_repository};
 
 /// What other systems call a backup that never leaves the backends.
 pub(in crate::exec) const KEEP_ON_LOCAL: &str = "__keep_on_local__";

@@ -17,7 +17,7 @@ use std::fmt::Display;
 /// Tasks listed in one cell.
 const MAX_LISTED: usize = 100;
 
-const COLUMNS: [&str; 22] = [
+const COLUMNS: [&str; 25] = [
     "JobId",
     "SnapshotName",
     "DbName",
@@ -40,6 +40,9 @@ const COLUMNS: [&str; 22] = [
     "Rate",
     "TimeLeft",
     "Warnings",
+    "Type",
+    "NewBytes",
+    "ReusedBytes",
 ];
 
 /// The jobs of a database, oldest first.
@@ -97,7 +100,15 @@ fn row(context: &Context, job: &BackupJob) -> Vec<Option<String>> {
         transfer.rate(),
         transfer.time_left(running),
         Some(warnings(job, &progress)),
+        Some(type_name(job.incremental).to_owned()),
+        Some(job.new_bytes().to_string()),
+        Some(job.reused_bytes().to_string()),
     ]
+}
+
+/// The `Type` column of SHOW BACKUP and SHOW SNAPSHOT.
+pub(super) fn type_name(incremental: bool) -> &'static str {
+    if incremental { "INCREMENTAL" } else { "FULL" }
 }
 
 /// What was left out, and replicas that were passed over, those that are not in the record yet too.

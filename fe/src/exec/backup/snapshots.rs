@@ -1,18 +1,21 @@
 //! SHOW SNAPSHOT: what a repository holds.
 
 use super::directory::Directory;
+use super::show::type_name;
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::repository;
 use coffer_fe_meta::catalog::cluster as catalog;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
-use coffer_repo::{Content, Inspected, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, ViewSummary};
+use coffer_repo::{Content, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, ViewSummary};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Time for each label beyond that of any statement: listing and reading one take two requests, many at a time.
 const PER_LABEL: Duration = Duration::from_millis(20);
+/// The columns after `Status` in both forms.
+const SUMMARY_COLUMNS: [&str; 5] = ["Type", "NewBytes", "ReusedBytes", "Hold", "Schedule"];
 
 /// All snapshots, those of a label, or the details of one.
 pub(in crate::exec) async fn rows(
@@ -22,18 +25,20 @@ pub(in crate::exec) async fn rows(
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
     if (label, timestamp) == (None, None) {
-        return all(context, &repository).await;
+        return all(context, &repository).await.map(list);
     }
     repository::within("the repository", async {
         let open = repository::open(context, &repository).await?;
         match (label, timestamp) {
-            (Some(label), None) => Ok(list(open.inspect(vec![label.to_owned()]).await?)),
+            (Some(label), None) => Ok(list(open.summaries(vec![label.to_owned()]).await?)),
             (Some(label), Some(timestamp)) => {
                 let id = SnapshotId::new(label, timestamp)?;
+                let of_label = open.summaries(vec![label.to_owned()]).await?;
+                let listed = of_label.iter().find(|one| one.entry.timestamp == timestamp);
                 match described(&open, &id).await {
-                    Ok((info, directory)) => details(&id, Ok((&info, directory))),
+                    Ok((info, directory)) => details(&id, listed, Ok((&info, directory))),
                     Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => {
-                        details(&id, Err(&error))
+                        details(&id, listed, Err(&error))
                     }
                     Err(error) => Err(error),
                 }
@@ -47,7 +52,7 @@ pub(in crate::exec) async fn rows(
 }
 
 /// Every label. A large repository may take long, in proportion to what it holds; one that does not answer may not.
-async fn all(context: &Context, repository: &catalog::Repository) -> Result<RowSet> {
+pub(in crate::exec) async fn all(context: &Context, repository: &catalog::Repository) -> Result<Vec<Listed>> {
     let what = "the repository";
     let opening = async {
         let open = repository::open(context, repository).await?;
@@ -56,20 +61,21 @@ async fn all(context: &Context, repository: &catalog::Repository) -> Result<RowS
     };
     let (open, labels) = repository::within(what, opening).await?;
     let more = PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
-    repository::within_more(what, more, async { Ok(list(open.inspect(labels).await?)) }).await
+    repository::within_more(what, more, open.summaries(labels)).await
 }
 
-/// One row per label and status; several timestamps in one cell, one per line.
-fn list(found: Vec<Inspected>) -> RowSet {
-    let mut labels: BTreeMap<String, Vec<Inspected>> = BTreeMap::new();
+/// One row per label and status; with several snapshots, each has one line in a cell.
+fn list(found: Vec<Listed>) -> RowSet {
+    let mut labels: BTreeMap<String, Vec<Listed>> = BTreeMap::new();
     for one in found {
         labels.entry(one.entry.label.clone()).or_default().push(one);
     }
-    let mut set = RowSet::new(["Snapshot", "Timestamp", "Status"]);
+    let mut set =
+        RowSet::new(["Snapshot", "Timestamp", "Status"].into_iter().chain(SUMMARY_COLUMNS).chain(["Database"]));
     for (label, found) in labels {
         let of = |status, damaged: bool| {
             let found = found.iter().filter(|one| one.entry.status == status && one.damage.is_some() == damaged);
-            found.map(|one| one.entry.timestamp.as_str()).collect::<Vec<_>>().join("\n")
+            found.collect::<Vec<_>>()
         };
         let damaged = found.iter().filter_map(|one| one.damage.as_ref());
         let damage: Vec<String> = damaged.map(|error| format!("ERROR: Failed to get info: {error}")).collect();
@@ -78,16 +84,38 @@ fn list(found: Vec<Inspected>) -> RowSet {
             (of(SnapshotStatus::Complete, true), damage.join("\n")),
             (of(SnapshotStatus::Contested, false), "ERROR: more than one info file found".to_owned()),
         ];
-        let mut rows: Vec<_> = rows.into_iter().filter(|(timestamps, _)| !timestamps.is_empty()).collect();
+        let mut rows: Vec<_> = rows.into_iter().filter(|(group, _)| !group.is_empty()).collect();
         // What a cancelled or running job has there is of no interest beside a snapshot.
         if rows.is_empty() {
             rows.push((of(SnapshotStatus::Incomplete, false), "ERROR: No info file found".to_owned()));
         }
-        for (timestamps, status) in rows {
-            set.push([label.clone(), timestamps, status]);
+        for (group, status) in rows {
+            let mut row =
+                vec![Some(label.clone()), lines(&group, |one| Some(one.entry.timestamp.clone())), Some(status)];
+            row.extend(summary_cells(&group));
+            row.push(lines(&group, |one| Some(one.summary.as_ref()?.database.clone())));
+            set.rows.push(row);
         }
     }
     set
+}
+
+/// The cells of [`SUMMARY_COLUMNS`].
+fn summary_cells(group: &[&Listed]) -> [Option<String>; 5] {
+    [
+        lines(group, |one| Some(type_name(one.summary.as_ref()?.incremental).to_owned())),
+        lines(group, |one| Some(one.summary.as_ref()?.new_bytes.to_string())),
+        lines(group, |one| Some(one.summary.as_ref()?.reused_bytes.to_string())),
+        lines(group, |one| Some(one.held.to_string())),
+        lines(group, |one| Some(one.summary.as_ref()?.schedule.as_ref()?.name.clone())),
+    ]
+}
+
+/// One line per snapshot, or NULL if none has a value.
+fn lines(group: &[&Listed], value: impl Fn(&Listed) -> Option<String>) -> Option<String> {
+    let values: Vec<Option<String>> = group.iter().copied().map(value).collect();
+    let any = values.iter().any(Option::is_some);
+    any.then(|| values.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>().join("\n"))
 }
 
 async fn described(repository: &Repository, id: &SnapshotId) -> Result<(SnapshotInfo, Directory)> {
@@ -96,8 +124,13 @@ async fn described(repository: &Repository, id: &SnapshotId) -> Result<(Snapshot
     Ok((info, directory))
 }
 
-fn details(id: &SnapshotId, found: std::result::Result<(&SnapshotInfo, Directory), &Error>) -> Result<RowSet> {
-    let mut set = RowSet::new(["Snapshot", "Timestamp", "Database", "Details", "Status"]);
+fn details(
+    id: &SnapshotId,
+    listed: Option<&Listed>,
+    found: std::result::Result<(&SnapshotInfo, Directory), &Error>,
+) -> Result<RowSet> {
+    let mut set =
+        RowSet::new(["Snapshot", "Timestamp", "Database", "Details", "Status"].into_iter().chain(SUMMARY_COLUMNS));
     let (database, details, status) = match found {
         Ok((info, directory)) => {
             (Some(info.database.clone()), Some(details_json(info, Some(directory))?), "OK".to_owned())
@@ -105,7 +138,9 @@ fn details(id: &SnapshotId, found: std::result::Result<(&SnapshotInfo, Directory
         Err(error) => (None, None, format!("ERROR: Failed to get info: {error}")),
     };
     let (label, timestamp) = (id.label().to_owned(), id.timestamp().to_owned());
-    set.rows.push(vec![Some(label), Some(timestamp), database, details, Some(status)]);
+    let mut row = vec![Some(label), Some(timestamp), database, details, Some(status)];
+    row.extend(summary_cells(listed.as_slice()));
+    set.rows.push(row);
     Ok(set)
 }
 
@@ -116,7 +151,7 @@ struct Details<'a> {
     database: &'a str,
     backup_time: u64,
     content: &'a str,
-    olap_table_list: Vec<Listed<'a>>,
+    olap_table_list: Vec<ListedTable<'a>>,
     view_list: Vec<ListedView<'a>>,
     odbc_table_list: [(); 0],
     odbc_resource_list: [(); 0],
@@ -126,7 +161,7 @@ struct Details<'a> {
 }
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct ListedTable<'a> {
     name: &'a str,
     partition_names: Vec<&'a str>,
 }
@@ -174,7 +209,10 @@ fn write(
         },
         olap_table_list: owned
             .iter()
-            .map(|(name, partitions)| Listed { name, partition_names: partitions.iter().map(String::as_str).collect() })
+            .map(|(name, partitions)| ListedTable {
+                name,
+                partition_names: partitions.iter().map(String::as_str).collect(),
+            })
             .collect(),
         view_list: views.iter().map(|view| ListedView { id: view.id, name: &view.name }).collect(),
         odbc_table_list: [],
@@ -189,9 +227,14 @@ mod tests {
     use super::*;
     use coffer_repo::SnapshotEntry;
 
-    fn entry(label: &str, second: u32, status: SnapshotStatus) -> Inspected {
+    fn entry(label: &str, second: u32, status: SnapshotStatus) -> Listed {
         let timestamp = format!("2022-04-08-15-52-{second:02}");
-        Inspected { entry: SnapshotEntry { label: label.to_owned(), timestamp, status }, damage: None }
+        Listed {
+            entry: SnapshotEntry { label: label.to_owned(), timestamp, status },
+            summary: None,
+            damage: None,
+            held: second == 4,
+        }
     }
 
     #[test]
@@ -203,21 +246,22 @@ mod tests {
             entry("b", 4, SnapshotStatus::Incomplete),
             entry("c", 5, SnapshotStatus::Contested),
             entry("d", 6, SnapshotStatus::Complete),
-            Inspected { damage: Some(Error::corrupt("rotten")), ..entry("d", 7, SnapshotStatus::Complete) },
+            Listed { damage: Some(Error::corrupt("rotten")), ..entry("d", 7, SnapshotStatus::Complete) },
         ]);
         let rows: Vec<Vec<String>> =
             set.rows.into_iter().map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect();
-        assert_eq!(rows[0], ["a", "2022-04-08-15-52-02", "OK"]);
-        assert_eq!(rows[1], ["b", "2022-04-08-15-52-03\n2022-04-08-15-52-04", "ERROR: No info file found"]);
+        assert_eq!(rows[0][..3], ["a", "2022-04-08-15-52-02", "OK"]);
+        assert_eq!(rows[1][..3], ["b", "2022-04-08-15-52-03\n2022-04-08-15-52-04", "ERROR: No info file found"]);
+        assert_eq!(rows[1][3..], ["", "", "", "false\ntrue", "", ""]);
         assert!(rows[2][2].starts_with("ERROR: more than one"));
-        assert_eq!(rows[3], ["d", "2022-04-08-15-52-06", "OK"]);
-        assert_eq!(rows[4], ["d", "2022-04-08-15-52-07", "ERROR: Failed to get info: rotten"]);
+        assert_eq!(rows[3][..3], ["d", "2022-04-08-15-52-06", "OK"]);
+        assert_eq!(rows[4][..3], ["d", "2022-04-08-15-52-07", "ERROR: Failed to get info: rotten"]);
     }
 
     #[test]
     fn a_snapshot_that_is_not_there_has_a_status() {
         let id = SnapshotId::new("s", "2022-04-08-15-52-29").unwrap();
-        let set = details(&id, Err(&Error::not_found("gone"))).unwrap();
+        let set = details(&id, None, Err(&Error::not_found("gone"))).unwrap();
         assert_eq!(set.rows[0][2..4], [None, None]);
         assert_eq!(set.rows[0][4].as_deref(), Some("ERROR: Failed to get info: gone"));
     }

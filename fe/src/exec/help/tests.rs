@@ -3,7 +3,7 @@
 use super::*;
 use coffer_fe_sql::ast::{
     AccountStatement, AlterSystem, BackupStatement, ClusterStatement, DatabaseStatement, GrantsOf, RecycleBinStatement,
-    RepositoryStatement, SessionStatement, Statement, TableStatement, ViewStatement,
+    RepositoryStatement, ScheduleStatement, SessionStatement, Statement, TableStatement, ViewStatement,
 };
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -40,6 +40,8 @@ fn answers_have_the_shapes_that_clients_know() {
         ("create table like", "CREATE TABLE"),
         ("create read only repository", "CREATE REPOSITORY"),
         ("alter system add observer", "ALTER SYSTEM ADD FOLLOWER"),
+        ("restore database", "RESTORE"),
+        ("explain prune", "PRUNE REPOSITORY"),
         ("kill query", "KILL"),
         ("show full processlist", "SHOW PROCESSLIST"),
         ("show brokers", "SHOW BROKER"),
@@ -125,6 +127,7 @@ fn topic_of(statement: &Statement) -> &'static str {
         Statement::Database(statement) => topic_of_database(statement),
         Statement::RecycleBin(statement) => topic_of_recycle_bin(statement),
         Statement::Repository(statement) => topic_of_repository(statement),
+        Statement::Schedule(statement) => topic_of_schedule(statement),
         Statement::Session(statement) => topic_of_session(statement),
         Statement::Table(statement) => topic_of_table(statement),
         Statement::View(statement) => topic_of_view(statement),
@@ -150,7 +153,11 @@ fn topic_of_account(statement: &AccountStatement) -> &'static str {
 fn topic_of_backup(statement: &BackupStatement) -> &'static str {
     match statement {
         BackupStatement::Backup(_) => "BACKUP",
-        BackupStatement::Restore(_) => "RESTORE",
+        BackupStatement::Restore(_) | BackupStatement::RestoreDatabase(_) => "RESTORE",
+        BackupStatement::AlterSnapshot(_) => "ALTER SNAPSHOT",
+        BackupStatement::Prune { .. } | BackupStatement::ExplainPrune { .. } => "PRUNE REPOSITORY",
+        BackupStatement::ExplainBackup(_) => "EXPLAIN BACKUP",
+        BackupStatement::ExplainRestore(_) | BackupStatement::ExplainRestoreDatabase(_) => "EXPLAIN RESTORE",
         BackupStatement::CancelBackup(_) => "CANCEL BACKUP",
         BackupStatement::CancelRestore(_) => "CANCEL RESTORE",
         BackupStatement::DropSnapshot(_) => "DROP SNAPSHOT",
@@ -224,6 +231,19 @@ fn topic_of_repository(statement: &RepositoryStatement) -> &'static str {
         RepositoryStatement::DropRepository { .. } => "DROP REPOSITORY",
         RepositoryStatement::ShowRepositories => "SHOW REPOSITORIES",
         RepositoryStatement::ShowCreateRepository(_) => "SHOW CREATE REPOSITORY",
+    }
+}
+
+fn topic_of_schedule(statement: &ScheduleStatement) -> &'static str {
+    match statement {
+        ScheduleStatement::Create(_) => "CREATE BACKUP SCHEDULE",
+        ScheduleStatement::Alter { .. } => "ALTER BACKUP SCHEDULE",
+        ScheduleStatement::Pause { .. } => "PAUSE BACKUP SCHEDULE",
+        ScheduleStatement::Resume { .. } => "RESUME BACKUP SCHEDULE",
+        ScheduleStatement::Run { .. } => "RUN BACKUP SCHEDULE",
+        ScheduleStatement::Drop { .. } => "DROP BACKUP SCHEDULE",
+        ScheduleStatement::Show { .. } => "SHOW BACKUP SCHEDULES",
+        ScheduleStatement::ShowCreate { .. } => "SHOW CREATE BACKUP SCHEDULE",
     }
 }
 

@@ -1,0 +1,42 @@
+//! EXPLAIN RESTORE: a prepared restore as rows.
+
+use super::prepare::Prepared;
+use crate::exec::answer::RowSet;
+use coffer_fe_backup::submit::restore::changes::{self, Action, Change, Object};
+use coffer_fe_meta::error::{Error, Result};
+
+/// The snapshot, each change, the warnings and the total. Fails if the job would be refused.
+pub(super) fn rows(prepared: &Prepared) -> Result<RowSet> {
+    prepared.check()?;
+    let Prepared { new, new_database, catalog, sizes, .. } = prepared;
+    let database = catalog.databases.get(&new.db).ok_or_else(|| Error::bug("a restore plan has no database"))?;
+    let mut set = RowSet::new(["Action", "Type", "Table", "Partition", "Bytes", "Detail"]);
+    set.rows.push(general_row("READ", Some("SNAPSHOT"), 0, &format!("'{}' of {}", new.label, new.timestamp)));
+    set.rows.extend(new_database.iter().map(|name| general_row("CREATE", Some("DATABASE"), 0, name)));
+    let changes = changes::list(database, &new.targets, &new.views, &new.options, sizes.as_ref());
+    set.rows.extend(changes.into_iter().map(change_row));
+    set.rows.extend(new.warnings.iter().map(|warning| general_row("WARNING", None, 0, warning)));
+    let detail = if sizes.is_some() { "to download" } else { "to download; estimated, the manifests were not read" };
+    set.rows.push(general_row("TOTAL", None, new.bytes, detail));
+    Ok(set)
+}
+
+/// A row that is not about one table or view.
+fn general_row(action: &str, kind: Option<&str>, bytes: u64, detail: &str) -> Vec<Option<String>> {
+    vec![Some(action.to_owned()), kind.map(str::to_owned), None, None, Some(bytes.to_string()), Some(detail.to_owned())]
+}
+
+fn change_row(change: Change) -> Vec<Option<String>> {
+    let (action, detail) = match change.action {
+        Action::Create => ("CREATE", None),
+        Action::Replace => ("REPLACE", None),
+        Action::Drop(property) => ("DROP", Some(property.to_owned())),
+    };
+    let (kind, partition) = match change.object {
+        Object::Table => ("TABLE", None),
+        Object::Partition(name) => ("PARTITION", Some(name)),
+        Object::View => ("VIEW", None),
+    };
+    let bytes = change.bytes.map(|bytes| bytes.to_string());
+    vec![Some(action.to_owned()), Some(kind.to_owned()), Some(change.table), partition, bytes, detail]
+}

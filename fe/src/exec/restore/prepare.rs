@@ -1,0 +1,185 @@
+//! Reads a snapshot's description and plans its restore, without changing anything.
+
+use super::request::{Request, Target, no_info};
+use crate::exec::backup::{simulate, snapshots};
+use crate::exec::context::Context;
+use crate::exec::ddl::living;
+use crate::exec::repository;
+use coffer_fe_backup::submit::restore::properties::Options;
+use coffer_fe_backup::submit::restore::select::{Selected, SelectedView};
+use coffer_fe_backup::submit::restore::{plan, select, sizes, warnings};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView};
+use coffer_fe_meta::catalog::table::Table;
+use coffer_fe_meta::command::{Command, NewRestore};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::properties::REPLICATION_NUM;
+use coffer_proto::ids::DbId;
+use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
+use coffer_stdx::time::now_ms;
+use std::collections::BTreeMap;
+
+/// Most restores have ended after a day. What a table with dynamic partitions would drop by then is kept.
+const USUALLY_ENDS_WITHIN_MS: u64 = 86_400_000;
+
+/// A restore that is ready to be proposed or explained.
+pub(super) struct Prepared {
+    pub(super) new: NewRestore,
+    pub(super) repository: Repository,
+    /// The database to create first. `new.db` is then valid only in `catalog`.
+    pub(super) new_database: Option<String>,
+    /// The copy of the catalog that the plan is based on, including the new database.
+    pub(super) catalog: State,
+    /// `None` if `new.bytes` is an estimate.
+    pub(super) sizes: Option<sizes::Sizes>,
+}
+
+impl Prepared {
+    /// Fails if the state machine would refuse the job.
+    pub(super) fn check(&self) -> Result<()> {
+        simulate(&mut self.catalog.clone(), &Command::CreateRestore(self.new.clone())).map(drop)
+    }
+}
+
+/// Plans the restore and checks it against the catalog and the backends.
+pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<Prepared> {
+    let Request { repository, snapshot, source, target, objects, properties, options, mut warnings } = request;
+    let label = snapshot.label();
+    let (open, info, meta) = read(context, &repository, &snapshot).await?;
+    if let Some(source) = source.filter(|source| *source != info.database) {
+        return Err(Error::invalid(format!("snapshot {label} is of database '{}', not of '{source}'", info.database)));
+    }
+    warnings.extend(select::nothing_excluded(&meta, objects, label));
+    let (mut selected, selected_views) = select::select(meta, objects, label)?;
+    selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
+    let partitions = selected.iter().flat_map(|one| &one.table.partitions);
+    context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
+    let shown: Vec<(String, Vec<String>)> = selected
+        .iter()
+        .map(|one| (one.name.clone(), one.table.partitions.iter().map(|partition| partition.name.clone()).collect()))
+        .collect();
+    let chosen = |name: &str| selected_views.iter().any(|one| one.view.name == name);
+    let shown_views: Vec<&ViewSummary> = info.views.iter().filter(|view| chosen(&view.name)).collect();
+    let sizes =
+        sizes::read(&open, &info, &selected, repository::REPOSITORY_WITHIN).await.map_err(repository::numbered)?;
+    let mut catalog = context.meta.view(State::clone);
+    let (db, new_database) = match target {
+        Target::Existing(db) => (db, None),
+        Target::Missing(name) => {
+            simulate(&mut catalog, &Command::CreateDatabase { name: name.clone() })?;
+            (catalog.database(&name)?.id, Some(name))
+        }
+    };
+    let Planned { targets, views, after } =
+        planned(context, &catalog, (db, &info.database), (&selected, &selected_views), &options, &mut warnings)?;
+    let (all, shares) = match &sizes {
+        Some(sizes) => {
+            let shares = sizes::shares(&targets, sizes);
+            sizes::check_room(&context.backends, &shares)?;
+            (sizes::sum(&shares), shares)
+        }
+        None => (sizes::estimate(&targets, &info.totals), BTreeMap::new()),
+    };
+    let mut properties = properties.clone();
+    let replicas =
+        |table: &Table| table.partitions.values().map(|part| part.replication_num).max().or(table.new_replicas());
+    let largest = targets.iter().filter_map(|target| replicas(&target.table)).max();
+    if let Some(largest) = largest {
+        properties.entry(REPLICATION_NUM.to_owned()).or_insert_with(|| largest.to_string());
+    }
+    let new = NewRestore {
+        db,
+        label: label.to_owned(),
+        timestamp: snapshot.timestamp().to_owned(),
+        repository: repository.id,
+        objects: snapshots::json(&info, &shown, &shown_views)?,
+        properties,
+        timeout_s: options.timeout_s,
+        targets,
+        views,
+        manifests: info.manifests.iter().map(|part| part.name.clone()).collect(),
+        bytes: all.bytes,
+        files: all.files,
+        shares: shares.into_iter().map(|(backend, share)| (backend, share.bytes)).collect(),
+        now_ms: now_ms(),
+        options: after,
+        warnings,
+    };
+    Ok(Prepared { new, repository, new_database, catalog, sizes })
+}
+
+/// What will be there, and what happens beyond that.
+struct Planned {
+    targets: Vec<RestoreTarget>,
+    views: Vec<RestoreView>,
+    after: RestoreOptions,
+}
+
+/// Into database `db`, of a snapshot of a database that was called `from`.
+fn planned(
+    context: &Context,
+    state: &State,
+    (db, from): (DbId, &str),
+    (selected, selected_views): (&[Selected], &[SelectedView]),
+    options: &Options,
+    warnings: &mut Vec<String>,
+) -> Result<Planned> {
+    let database = state.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
+    let mut after = RestoreOptions {
+        allow_load: options.allow_load,
+        clean_partitions: options.clean_partitions,
+        recycle: true,
+        settles: true,
+        ..RestoreOptions::default()
+    };
+    let mut targets = plan::targets(selected.to_vec(), database, options, &mut living(context, state))?;
+    warnings.extend(warnings::about(selected, &targets, database, options));
+    let now = now_ms();
+    let ends = now.saturating_add(options.timeout_s.saturating_mul(1_000).min(USUALLY_ENDS_WITHIN_MS));
+    after.reserves = warnings::reserve_periods(&mut targets, database, &[now, ends], warnings);
+    let views = plan::views(selected_views.to_vec(), (from, database), options.overwrite)?;
+    if options.clean_tables {
+        after.drop_tables = warnings::dropped_tables(database, &targets);
+        after.drop_views = warnings::dropped_views(database, &views);
+        let names = after.drop_views.iter().filter_map(|view| database.views.get(view));
+        warnings.extend(names.map(|view| format!("clean_tables: view '{}' will be dropped", view.name)));
+    }
+    warnings.extend(about_views(state, database, &views, (selected, selected_views), &after));
+    Ok(Planned { targets, views, after })
+}
+
+/// What restored views will not find, or not as it was.
+fn about_views(
+    state: &State,
+    database: &Database,
+    views: &[RestoreView],
+    (tables, selected): (&[Selected], &[SelectedView]),
+    after: &RestoreOptions,
+) -> Vec<String> {
+    let stays = |db: &str, name: &str| {
+        let found = state.find_database(db);
+        let table = found.and_then(|database| database.table(name)).map(|table| table.id);
+        let id = table.or_else(|| found?.view(name).map(|view| view.id));
+        id.is_some_and(|id| !after.drop_tables.contains(&id) && !after.drop_views.contains(&id))
+    };
+    let tables = tables.iter().map(|one| (one.table.name.as_str(), one.name.as_str()));
+    let brought = tables.chain(selected.iter().map(|one| (one.view.name.as_str(), one.name.as_str())));
+    warnings::about_views(views, brought.collect(), &database.name, &stays)
+}
+
+/// What describes a snapshot, and the repository it is in.
+async fn read(
+    context: &Context,
+    repository: &Repository,
+    snapshot: &SnapshotId,
+) -> Result<(coffer_repo::Repository, SnapshotInfo, SnapshotMeta)> {
+    let reading = async {
+        let open = repository::open(context, repository).await?;
+        let info = open.read_info(snapshot).await?;
+        let meta = open.read_meta(&info).await?;
+        Ok::<_, Error>((open, info, meta))
+    };
+    repository::within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
+}

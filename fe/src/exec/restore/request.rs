@@ -1,0 +1,117 @@
+//! Resolves both forms of RESTORE to a repository, a snapshot and a target database.
+
+use crate::exec::backup::{KEEP_ON_LOCAL, snapshots};
+use crate::exec::context::Context;
+use crate::exec::session::Session;
+use crate::exec::{names, repository};
+use coffer_fe_backup::submit::restore::properties::{self, Options};
+use coffer_fe_backup::submit::restore::{as_of, choose};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::lookup::job_in_the_way;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{Objects, Properties, Restore, RestoreDatabase};
+use coffer_proto::ids::DbId;
+use coffer_repo::SnapshotId;
+
+/// A RESTORE whose names are resolved.
+pub(super) struct Request<'a> {
+    pub(super) repository: Repository,
+    pub(super) snapshot: SnapshotId,
+    /// The database that the snapshot must be of.
+    pub(super) source: Option<&'a str>,
+    pub(super) target: Target,
+    pub(super) objects: &'a Objects,
+    pub(super) properties: &'a Properties,
+    pub(super) options: Options,
+    pub(super) warnings: Vec<String>,
+}
+
+/// The database to restore into.
+pub(super) enum Target {
+    Existing(DbId),
+    /// To be created under this name.
+    Missing(String),
+}
+
+/// Resolves RESTORE SNAPSHOT.
+pub(super) async fn by_label<'a>(context: &Context, session: &Session, statement: &'a Restore) -> Result<Request<'a>> {
+    let label = statement.label.name.as_str();
+    let (repository, options) = repository_and_options(context, &statement.repository, &statement.properties)?;
+    let target = context.meta.view(|state| {
+        let database = state.database_or_current(statement.label.database.as_deref(), session.database.as_deref())?;
+        idle(state, database.id, label)
+    })?;
+    let snapshot = if options.timestamp.is_empty() {
+        let listing = async { repository::open(context, &repository).await?.snapshots_of(label).await };
+        choose::only(&repository::within("the repository", listing).await?, label, &repository.name)?
+    } else {
+        SnapshotId::new(label, &options.timestamp).map_err(|error| no_info(label, &error))?
+    };
+    Ok(Request {
+        repository,
+        snapshot,
+        source: statement.source.as_deref(),
+        target,
+        objects: &statement.objects,
+        properties: &statement.properties,
+        options,
+        warnings: Vec::new(),
+    })
+}
+
+/// Resolves RESTORE DATABASE.
+pub(super) async fn by_time<'a>(
+    context: &Context,
+    session: &Session,
+    statement: &'a RestoreDatabase,
+) -> Result<Request<'a>> {
+    let (repository, options) = repository_and_options(context, &statement.repository, &statement.properties)?;
+    if !options.timestamp.is_empty() {
+        return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
+    }
+    names::check_not_reserved(&statement.target)?;
+    let zone = session.variables.get("time_zone").map_or("UTC", String::as_str);
+    let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
+    let all = snapshots::all(context, &repository).await?;
+    let choice = choose::newest(&all, &statement.source, until_ms, &repository.name)?;
+    let target = context.meta.view(|state| match state.find_database(&statement.target) {
+        Some(database) => idle(state, database.id, choice.id.label()),
+        None => Ok(Target::Missing(statement.target.clone())),
+    })?;
+    Ok(Request {
+        repository,
+        snapshot: choice.id,
+        source: Some(statement.source.as_str()),
+        target,
+        objects: &statement.objects,
+        properties: &statement.properties,
+        options,
+        warnings: choice.warnings,
+    })
+}
+
+fn repository_and_options(context: &Context, name: &str, given: &Properties) -> Result<(Repository, Options)> {
+    if name == KEEP_ON_LOCAL {
+        return Err(Error::not_supported("restore from the local repo via SQL call is not supported"));
+    }
+    let options = properties::read(given, context.config.job_timeout_s.get())?;
+    Ok((context.meta.view(|state| state.repository(name).cloned())?, options))
+}
+
+/// The database as a target, unless a job runs in it.
+fn idle(state: &State, db: DbId, label: &str) -> Result<Target> {
+    match state.running_job(db) {
+        Some(job) => Err(job_in_the_way(&job, label)),
+        None => Ok(Target::Existing(db)),
+    }
+}
+
+/// The error for a snapshot that cannot be found or read.
+pub(super) fn no_info(label: &str, error: &Error) -> Error {
+    let hint = match error.kind() {
+        ErrorKind::NotFound | ErrorKind::Invalid => ". Maybe specified wrong backup timestamp",
+        _ => "",
+    };
+    Error::new(error.kind(), format!("Failed to get info of snapshot '{label}' because: {error}{hint}"))
+}
