@@ -150,11 +150,6 @@ async fn what_a_backup_cannot_be_is_refused_with_the_known_numbers_and_texts() -
         ("BACKUP SNAPSHOT d.taken TO r", 1105, "Snapshot with name 'taken' already exist in repository"),
         ("BACKUP SNAPSHOT d.`a b` TO r", 1105, "Label format error. regex: ^[-_A-Za-z0-9:]{1,128}$, label: a b"),
         (&long, 1105, "Label format error"),
-        (
-            "BACKUP SNAPSHOT d.s TO r PROPERTIES (\"type\" = \"incremental\")",
-            1235,
-            "Currently does not support incremental backup",
-        ),
         ("BACKUP SNAPSHOT d.s TO r PROPERTIES (\"type\" = \"x\")", 1105, "Invalid backup job type: x"),
         ("BACKUP SNAPSHOT d.s TO r PROPERTIES (\"timeout\" = \"599\")", 1105, "timeout must be at least 10 min"),
         ("BACKUP SNAPSHOT d.s TO r PROPERTIES (\"timeout\" = \"1d\")", 1105, "Invalid timeout format: 1d"),

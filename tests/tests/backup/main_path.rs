@@ -135,7 +135,7 @@ async fn show_has_the_columns_operators_know() -> Outcome {
     for (show, columns) in [
         ("SHOW BACKUP FROM d", backup),
         ("SHOW RESTORE FROM d", restore),
-        ("SHOW SNAPSHOT ON r", "Snapshot Timestamp Status"),
+        ("SHOW SNAPSHOT ON r", "Snapshot Timestamp Status Type NewBytes ReusedBytes Hold Schedule Database"),
         ("SHOW REPOSITORIES", repositories),
         ("SHOW BROKER", "Name Host Port Alive LastStartTime LastUpdateTime ErrMsg"),
         ("SHOW BACKENDS", "BackendId Host HeartbeatPort BePort HttpPort"),
@@ -183,7 +183,8 @@ async fn a_session_of_the_manual(cluster: &Cluster) -> Outcome {
         assert!(cells[5..9].is_sorted(), "{row:?}");
         assert_eq!(cells[9..14], ["", "", "", "[OK]", "86400"]);
         let listed = sql.table(&format!("SHOW SNAPSHOT ON example_repo WHERE SNAPSHOT = \"{label}\";")).await?;
-        assert_eq!(listed, [[label, &cells[5].replace([' ', ':'], "-"), "OK"]]);
+        let timestamp = cells[5].replace([' ', ':'], "-");
+        assert_eq!(listed, [[label, &timestamp, "OK", "FULL", "0", "0", "false", "NULL", "example_db"]]);
     }
     Ok(())
 }

@@ -401,9 +401,10 @@ async fn what_cannot_be_restored_is_refused_at_once_and_names_the_difference() -
     ] {
         let error = sql.error(&statement(what, at, properties)).await?;
         assert!(error.message.contains(text), "{what}: {}", error.message);
+        assert_eq!(sql.error(&format!("EXPLAIN {}", statement(what, at, properties))).await?.message, error.message);
     }
-    let missing = sql.error("RESTORE SNAPSHOT d.s FROM r").await?;
-    assert_eq!((missing.message.contains("Missing backup_timestamp property"), missing.code), (true, 1105));
+    let missing = sql.error("RESTORE SNAPSHOT d.x FROM r").await?;
+    assert_eq!((missing.message.contains("Snapshot 'x' does not exist"), missing.code), (true, 1105));
     assert!(sql.query("SHOW RESTORE FROM d").await?.is_empty(), "nothing was accepted");
     let brief = sql.query("SHOW RESTORE FROM types").await?;
     assert!(brief.is_empty());

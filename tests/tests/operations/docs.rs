@@ -21,6 +21,13 @@ fn docs() -> PathBuf {
 /// What every example finds: `shop.sales` with rows, a backup `sunday` of it in `safe`, a user, a role.
 async fn world(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<String> {
     root.run("CREATE DATABASE IF NOT EXISTS shop").await?;
+    // A schedule from the previous page must not keep the database busy.
+    for schedule in root.query("SHOW BACKUP SCHEDULES").await? {
+        root.run(&format!("DROP BACKUP SCHEDULE `{}`", schedule.get("Name"))).await?;
+    }
+    if !root.query("SHOW BACKUP FROM shop").await?.is_empty() {
+        root.job_end("SHOW BACKUP FROM shop").await?;
+    }
     for gone in [
         "DROP USER IF EXISTS eve",
         "DROP USER IF EXISTS 'bob'@'10.%'",
