@@ -113,6 +113,8 @@ fn seen(context: &Context) -> Seen {
             ("open_transaction", count(open)),
         ],
         meta: context.meta.figures(),
+        now_ms: coffer_stdx::time::now_ms(),
+        schedules_failed: state.schedules.values().map(|one| (one.spec.name.clone(), one.has_failed())).collect(),
         last_jobs: coffer_fe_backup::last_jobs(&state),
         nodes_alive: [("backend", count(backends)), ("broker", count(brokers.count()))],
     }

@@ -28,6 +28,8 @@ pub struct Metrics {
     meta: IntGaugeVec,
     last_backup: IntGaugeVec,
     last_job_failed: IntGaugeVec,
+    last_backup_age: IntGaugeVec,
+    schedule_failed: IntGaugeVec,
 }
 
 /// What is counted when the page is asked for.
@@ -45,6 +47,10 @@ pub struct Seen {
     pub meta: Figures,
     /// How the newest jobs of each database ended.
     pub last_jobs: BTreeMap<String, LastJobs>,
+    /// Whether each backup schedule has an error, by name.
+    pub schedules_failed: BTreeMap<String, bool>,
+    /// The current time, milliseconds since the epoch.
+    pub now_ms: u64,
 }
 
 impl Metrics {
@@ -81,6 +87,14 @@ impl Metrics {
                 opts("last_job_failed", "1 when the newest BACKUP or RESTORE of a database that ended was cancelled."),
                 &["database", "kind"],
             )?,
+            last_backup_age: IntGaugeVec::new(
+                opts("last_backup_age_seconds", "Seconds since the last successful backup of a database."),
+                &["database"],
+            )?,
+            schedule_failed: IntGaugeVec::new(
+                opts("backup_schedule_failed", "1 while a backup schedule has a LastError."),
+                &["schedule"],
+            )?,
         };
         let registry = &metrics.registry;
         registry.register(Box::new(metrics.connections.clone()))?;
@@ -95,6 +109,8 @@ impl Metrics {
         registry.register(Box::new(metrics.meta.clone()))?;
         registry.register(Box::new(metrics.last_backup.clone()))?;
         registry.register(Box::new(metrics.last_job_failed.clone()))?;
+        registry.register(Box::new(metrics.last_backup_age.clone()))?;
+        registry.register(Box::new(metrics.schedule_failed.clone()))?;
         Ok(metrics)
     }
 
@@ -133,20 +149,27 @@ impl Metrics {
         ] {
             self.meta.with_label_values(&[what]).set(number(value));
         }
-        self.show_last_jobs(&seen.last_jobs);
+        self.show_last_jobs(&seen.last_jobs, seen.now_ms);
+        self.schedule_failed.reset();
+        for (schedule, failed) in &seen.schedules_failed {
+            self.schedule_failed.with_label_values(&[schedule]).set(i64::from(*failed));
+        }
         let mut text = Vec::new();
         let encoded = TextEncoder::new().encode(&self.registry.gather(), &mut text);
         encoded.map_err(|error| Error::bug(format!("metrics: {error}")))?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    fn show_last_jobs(&self, last: &BTreeMap<String, LastJobs>) {
+    fn show_last_jobs(&self, last: &BTreeMap<String, LastJobs>, now_ms: u64) {
         // Databases go and get other names.
         self.last_backup.reset();
+        self.last_backup_age.reset();
         self.last_job_failed.reset();
         for (database, jobs) in last {
             if let Some(at_ms) = jobs.backed_up_ms {
                 self.last_backup.with_label_values(&[database]).set((at_ms / 1_000).cast_signed());
+                let age_s = now_ms.saturating_sub(at_ms) / 1_000;
+                self.last_backup_age.with_label_values(&[database]).set(age_s.cast_signed());
             }
             for kind in JobKind::ALL {
                 if let Some(cancelled) = jobs.cancelled(kind) {
@@ -170,7 +193,9 @@ mod tests {
         let meta = Figures { fsyncs: 9, ..Figures::default() };
         let jobs = LastJobs { backed_up_ms: Some(7_999), backup_cancelled: Some(true), restore_cancelled: None };
         let last_jobs = BTreeMap::from([("d".to_owned(), jobs)]);
-        let seen = Seen { applied: 7, leading: true, meta, last_jobs, ..Seen::default() };
+        let schedules_failed = BTreeMap::from([("s".to_owned(), true)]);
+        let seen =
+            Seen { applied: 7, leading: true, meta, last_jobs, schedules_failed, now_ms: 20_000, ..Seen::default() };
         let page = metrics.render(&seen).unwrap();
         for line in [
             "coffer_fe_mysql_connections 1",
@@ -179,6 +204,8 @@ mod tests {
             "coffer_fe_statement_seconds_count 2",
             "coffer_fe_raft_applied_index 7",
             "coffer_fe_raft_leading 1",
+            "coffer_fe_last_backup_age_seconds{database=\"d\"} 12",
+            "coffer_fe_backup_schedule_failed{schedule=\"s\"} 1",
             "coffer_fe_meta{what=\"log_fsyncs\"} 9",
             "coffer_fe_meta{what=\"snapshots\"} 0",
             "coffer_fe_last_backup_timestamp_seconds{database=\"d\"} 7",

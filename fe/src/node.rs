@@ -138,6 +138,7 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
     shutdown.spawn(forward::follow(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::dynamic::scheduler::run(context.clone(), shutdown.clone()));
     shutdown.spawn(crate::exec::purge::run(context.clone(), shutdown.clone()));
+    shutdown.spawn(crate::exec::schedule::runner::run(context.clone(), shutdown.clone()));
     Ok(Parts { context, metrics })
 }
 

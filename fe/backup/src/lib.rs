@@ -30,6 +30,7 @@ mod retry_policy;
 pub mod runtime_state;
 #[cfg(test)]
 mod scale_tests;
+pub mod schedule;
 mod scheduler;
 #[cfg(test)]
 mod simulation;

@@ -7,6 +7,7 @@ use crate::account::{AccountName, Digests, Grantee, Privilege, Scope, User};
 use crate::catalog::cluster::Access;
 use crate::catalog::job::{BackupState, JobError, ManifestPart, RestoreOptions, RestoreTarget, RestoreView, Sweep};
 use crate::catalog::rate::{RateChange, RateLimits};
+use crate::catalog::schedule::{ScheduleSpec, Timing};
 use crate::catalog::table::Partitioning;
 use crate::definition::Definition;
 use coffer_proto::ids::{BackendId, DbId, JobId, PartitionId, RepositoryId, TableId, TabletId, TransactionId};
@@ -240,6 +241,12 @@ pub enum Command {
     Sweep {
         job: JobId,
     },
+    /// A change to the backup schedule with this id.
+    Schedule {
+        id: String,
+        change: ScheduleChange,
+        now_ms: u64,
+    },
     /// What ALTER TABLE, RECOVER, views and the recycle bin change.
     Define(Definition),
     /// Changes of several proposals that share one entry of the log: one after the other, each with an outcome of its own.
@@ -274,6 +281,46 @@ impl Command {
                 _ => 0,
             }
     }
+}
+
+/// A change to a backup schedule. `revision` and `ticket` must match the record, so a late or repeated proposal is refused.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub enum ScheduleChange {
+    Create(Box<ScheduleSpec>),
+    /// Properties are merged; an empty value removes the key.
+    Alter {
+        timing: Option<Timing>,
+        properties: BTreeMap<String, String>,
+    },
+    /// Also discards queued runs.
+    Pause,
+    Resume,
+    /// Queue a run of each database.
+    Run,
+    Drop,
+    /// Move the cursor to the command's time and, with `fire`, queue a run of each database.
+    Advance {
+        revision: u64,
+        fire: bool,
+    },
+    /// Claim a queued run and create its job.
+    Start {
+        ticket: u64,
+        backup: Box<NewBackup>,
+    },
+    /// A queued run was not submitted. It stays queued with `retry`. No error means that there was nothing to back up.
+    NotStarted {
+        database: String,
+        ticket: u64,
+        error: Option<String>,
+        retry: bool,
+    },
+    /// Retention ran for the successes with these sequence numbers, in ascending order. It stays pending with `retry`.
+    Retained {
+        sequences: Vec<u64>,
+        error: Option<String>,
+        retry: bool,
+    },
 }
 
 /// What happens to accounts. Passwords come as digests.

@@ -38,6 +38,7 @@ fn since(state: &State, command: &Command) -> u32 {
         Command::CreateBackup(new) if new.incremental => INCREMENTAL,
         Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,
         Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
+        Command::Schedule { .. } => INCREMENTAL,
         Command::Once { command, .. } => since(state, command),
         _ => 0,
     }

@@ -204,6 +204,7 @@ impl State {
             backends: _,
             brokers: _,
             repositories: _,
+            schedules: _,
             users: _,
             roles: _,
             transactions: _,

@@ -36,6 +36,10 @@ pub const KEEP_REQUESTS_MS: u64 = 10 * 60 * 1_000;
 pub const MAX_BROKERS: usize = 1_000;
 /// Repositories of a cluster.
 pub const MAX_REPOSITORIES: usize = 1_000;
+/// Backup schedules of a cluster.
+pub const MAX_SCHEDULES: usize = 256;
+/// Characters of an error message that a schedule records.
+pub const MAX_SCHEDULE_ERROR_CHARS: usize = 1_000;
 /// Accounts of a cluster.
 pub const MAX_USERS: usize = 10_000;
 /// Roles of a cluster.

@@ -4,6 +4,7 @@ use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
 use crate::catalog::database::Database;
 use crate::catalog::name::ObjectName;
 use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::schedule::Schedule;
 use crate::catalog::table::{Partition, Table, Tablet};
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::catalog::view::View;
@@ -31,6 +32,11 @@ pub struct TabletPlace<'a> {
 }
 
 impl State {
+    /// The backup schedule with this name.
+    pub fn find_schedule(&self, name: &str) -> Option<&Schedule> {
+        self.schedules.values().find(|schedule| schedule.spec.name == name)
+    }
+
     /// The database with this name.
     pub fn find_database(&self, name: &str) -> Option<&Database> {
         self.databases.values().find(|database| database.name == name)

@@ -7,6 +7,7 @@ use crate::catalog::database::Database;
 use crate::catalog::job::{BackupJob, RestoreJob};
 use crate::catalog::map::Map;
 use crate::catalog::recycle_bin::BinEntry;
+use crate::catalog::schedule::Schedule;
 use crate::catalog::transaction::Transaction;
 use crate::requests::Requests;
 use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId, TransactionId};
@@ -40,6 +41,9 @@ pub struct State {
     pub brokers: BTreeMap<String, BrokerGroup>,
     /// By id; names are unique.
     pub repositories: BTreeMap<RepositoryId, Repository>,
+    /// Backup schedules by id; names are unique.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub schedules: Map<String, Schedule>,
     /// By the key of the account: `eve`, or `eve@10.%` where the host is not any.
     pub users: BTreeMap<String, User>,
     /// By name, without those that are built in.
@@ -75,6 +79,7 @@ impl Default for State {
             backends: BTreeMap::new(),
             brokers: BTreeMap::new(),
             repositories: BTreeMap::new(),
+            schedules: Map::new(),
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
             transactions: Map::new(),

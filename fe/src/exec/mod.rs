@@ -32,6 +32,7 @@ pub mod repository;
 pub mod restore;
 #[cfg(test)]
 mod sample;
+pub mod schedule;
 pub mod session;
 pub mod settings;
 pub mod show;

@@ -232,6 +232,7 @@ async fn the_list_of_metrics_is_the_list_of_metrics() -> Outcome {
     // Every metric with labels shows once something happened.
     world(&cluster, &mut root).await?;
     root.run("SELECT * FROM shop.sales").await?;
+    root.run("CREATE BACKUP SCHEDULE weekly FOR DATABASE shop TO safe EVERY 1 WEEK").await?;
     shell(
         &cluster,
         "curl -sS --location-trusted -u root: -T sales.csv -H 'column_separator:|' http://127.0.0.1:8030/api/shop/sales/_stream_load",

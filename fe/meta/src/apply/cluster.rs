@@ -121,6 +121,7 @@ pub(super) fn drop_repository(state: &mut State, repository: RepositoryId, leave
     if !state.repositories.contains_key(&repository) {
         return Err(Error::not_found("Repository does not exist"));
     }
+    super::schedule::check_repository_unused(state, repository)?;
     if let Some(job) = state.running_job_on(repository) {
         return Err(Error::conflict(format!(
             "Backup or restore job is running on this repository. Can not drop it: label = {} jobId = {}",

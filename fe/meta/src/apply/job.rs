@@ -54,6 +54,7 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         timestamp: new.timestamp.clone(),
         timeout_s: new.timeout_s,
         pack_prefix: new.pack_prefix.clone(),
+        schedule: None,
         tables,
         views,
         state: BackupState::Pending,

@@ -19,6 +19,7 @@ mod recover;
 mod recycle_bin;
 mod repository;
 mod restore;
+mod schedule;
 mod transaction;
 mod view;
 
@@ -102,6 +103,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
             let outcome = job::advance_backup(state, *job, (from, to), *counts, *now_ms)?;
             backup_history::after_step(state, *job);
             job::warn_backup(state, *job, passed_over);
+            schedule::record_outcome(state, *job);
             Ok(outcome)
         }
         Command::UploadDone { job, part, manifest } => job::upload_done(state, *job, *part, manifest),
@@ -111,10 +113,13 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::DownloadAgain { job, done } => restore::download_again(state, *job, done),
         Command::MoveReplicas { job, from, to } => restore::move_replicas(state, *job, *from, to),
         Command::JobTime { job, used_ms } => job::used(state, *job, *used_ms),
-        Command::CancelJob { job, error, now_ms } => job::cancel(state, *job, error, *now_ms),
+        Command::CancelJob { job, error, now_ms } => {
+            job::cancel(state, *job, error, *now_ms).inspect(|_| schedule::record_outcome(state, *job))
+        }
         Command::JobCleaned { job } => job::cleaned(state, *job),
         Command::PlanSweep { job, sweep } => job::plan_sweep(state, *job, *sweep),
         Command::Sweep { job } => job::sweep(state, *job),
+        Command::Schedule { id, change, now_ms } => schedule::change(state, id, change, *now_ms),
         Command::Define(definition) => define(state, definition),
         Command::Group(commands) => Ok(Outcome::Group(commands.iter().map(|command| apply(state, command)).collect())),
     }

@@ -201,7 +201,8 @@ pub(super) fn rename_database(state: &mut State, db: DbId, name: &str, views: Op
         view::write_texts(state, views);
     }
     if let Some(database) = state.databases.get_mut(&db) {
-        name.clone_into(&mut database.name);
+        let old = std::mem::replace(&mut database.name, name.to_owned());
+        super::schedule::follow_rename(state, &old, name);
     }
     Ok(Outcome::Done)
 }

@@ -3,6 +3,7 @@
 //! A record never holds file lists: those are in the manifests of the repository. Each state is a Raft entry of its own,
 //! so that operators see the states they know in order, and a new leader re-issues the actions of the current one.
 
+use crate::catalog::schedule::ScheduledRun;
 use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use crate::catalog::view::View;
 use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId, TableId, TabletId};
@@ -56,6 +57,9 @@ pub struct BackupJob {
     pub timeout_s: u64,
     /// Random hex that starts the id of every pack of this job.
     pub pack_prefix: String,
+    /// The schedule that started the job, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduledRun>,
     /// Tables (with only the partitions of the job) as they were at the cut: versions pinned here. Emptied at the end.
     pub tables: Vec<Table>,
     /// Views as they were at the cut.

@@ -8,6 +8,7 @@ pub mod map;
 pub mod name;
 pub mod rate;
 pub mod recycle_bin;
+pub mod schedule;
 pub mod table;
 pub mod transaction;
 pub mod view;

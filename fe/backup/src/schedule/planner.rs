@@ -1,0 +1,154 @@
+//! Decides what the leader does next for its schedules. A new leader starts with an empty [`Planner`].
+
+use super::timing::next_slot;
+use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::state::State;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Jobs that one schedule runs or submits at a time.
+pub const MAX_JOBS_PER_SCHEDULE: usize = 4;
+/// A schedule waits for a clock that is up to this far behind its cursor. Beyond that, the cursor moves back.
+const MAX_CLOCK_SKEW_MS: u64 = 600_000;
+const FIRST_RETRY_MS: u64 = 1_000;
+const MAX_SUBMIT_RETRY_MS: u64 = 30_000;
+const MAX_RETENTION_RETRY_MS: u64 = 300_000;
+/// A retry that has been due for this long without being planned is obsolete.
+const FORGET_RETRY_MS: u64 = 60_000;
+
+/// One step for one schedule.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Task {
+    /// The schedule's id.
+    pub schedule: String,
+    /// What to do.
+    pub step: Step,
+}
+
+/// What a [`Task`] does.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    /// Move the cursor to the time of planning.
+    Advance {
+        /// The revision that was read.
+        revision: u64,
+        /// Whether a slot is due.
+        fire: bool,
+    },
+    /// Submit a queued run.
+    Start {
+        /// The database's name.
+        database: String,
+        /// Identifies the run.
+        ticket: u64,
+    },
+    /// Run a retention pass.
+    Retain {
+        /// The newest pending success. A newer one makes a new task, which has no backoff.
+        sequence: u64,
+    },
+}
+
+#[derive(Debug, Default)]
+struct Retry {
+    delay_ms: u64,
+    at_ms: u64,
+}
+
+/// The tasks in progress and their backoff.
+#[derive(Debug, Default)]
+pub struct Planner {
+    running: BTreeSet<Task>,
+    retries: BTreeMap<Task, Retry>,
+}
+
+impl Planner {
+    /// The tasks to start; report each with [`Planner::ended`]. `now_ms` is wall-clock time and `elapsed_ms` is monotonic.
+    pub fn plan(&mut self, state: &State, now_ms: u64, elapsed_ms: u64) -> Vec<Task> {
+        self.retries.retain(|task, retry| self.running.contains(task) || elapsed_ms < retry.at_ms + FORGET_RETRY_MS);
+        let (mut tasks, mut queued) = (Vec::new(), Vec::new());
+        for schedule in state.schedules.values() {
+            let task = |step| Task { schedule: schedule.id.clone(), step };
+            if !self.is_retaining(schedule) {
+                let newest = schedule.pending_retention().map(|(_, success)| success.sequence).max();
+                tasks.extend(newest.map(|sequence| task(Step::Retain { sequence })));
+            }
+            // Advance first, so that a due slot merges with a run that is already queued.
+            if let Some(step) = advance(schedule, now_ms) {
+                tasks.push(task(step));
+                continue;
+            }
+            for (database, target) in &schedule.targets {
+                if let Some(ticket) = target.ticket {
+                    queued.push((target.job, task(Step::Start { database: database.clone(), ticket })));
+                }
+            }
+        }
+        tasks.retain(|task| self.is_ready(task, elapsed_ms));
+        // Job ids increase, so the run that was served longest ago goes first.
+        queued.sort();
+        let ready = queued.into_iter().map(|(_, task)| task).filter(|task| self.is_ready(task, elapsed_ms)).collect();
+        tasks.extend(self.admit(state, ready));
+        self.running.extend(tasks.iter().cloned());
+        tasks
+    }
+
+    /// Record that a task has ended. Unless it is `complete`, it is planned again after a growing delay.
+    pub fn ended(&mut self, task: Task, complete: bool, elapsed_ms: u64) {
+        self.running.remove(&task);
+        if complete {
+            self.retries.remove(&task);
+            return;
+        }
+        let longest = match task.step {
+            Step::Advance { .. } | Step::Start { .. } => MAX_SUBMIT_RETRY_MS,
+            Step::Retain { .. } => MAX_RETENTION_RETRY_MS,
+        };
+        let retry = self.retries.entry(task).or_default();
+        retry.delay_ms = (retry.delay_ms * 2).clamp(FIRST_RETRY_MS, longest);
+        retry.at_ms = elapsed_ms + retry.delay_ms;
+    }
+
+    fn is_ready(&self, task: &Task, elapsed_ms: u64) -> bool {
+        !self.running.contains(task) && self.retries.get(task).is_none_or(|retry| retry.at_ms <= elapsed_ms)
+    }
+
+    fn is_retaining(&self, schedule: &Schedule) -> bool {
+        self.running.iter().any(|task| task.schedule == schedule.id && matches!(task.step, Step::Retain { .. }))
+    }
+
+    /// The runs whose database is free and whose schedule is below its limit.
+    fn admit(&self, state: &State, mut runs: Vec<Task>) -> Vec<Task> {
+        if runs.is_empty() {
+            return runs;
+        }
+        let databases = state.active_jobs().filter_map(|job| state.databases.get(&job.database()));
+        let mut busy: BTreeSet<String> = databases.map(|database| database.name.clone()).collect();
+        let mut jobs: BTreeMap<String, usize> = BTreeMap::new();
+        for run in state.backups.values().filter(|job| !job.state.is_over()).filter_map(|job| job.schedule.as_ref()) {
+            *jobs.entry(run.id.clone()).or_default() += 1;
+        }
+        for task in &self.running {
+            if let Step::Start { database, .. } = &task.step {
+                busy.insert(database.clone());
+                *jobs.entry(task.schedule.clone()).or_default() += 1;
+            }
+        }
+        runs.retain(|task| {
+            let Step::Start { database, .. } = &task.step else { return false };
+            let count = jobs.entry(task.schedule.clone()).or_default();
+            let admitted = *count < MAX_JOBS_PER_SCHEDULE && busy.insert(database.clone());
+            *count += usize::from(admitted);
+            admitted
+        });
+        runs
+    }
+}
+
+fn advance(schedule: &Schedule, now_ms: u64) -> Option<Step> {
+    if schedule.paused {
+        return None;
+    }
+    let fire = next_slot(schedule).is_some_and(|slot| slot <= now_ms);
+    let rewind = schedule.cursor_ms.saturating_sub(now_ms) > MAX_CLOCK_SKEW_MS;
+    (fire || rewind).then_some(Step::Advance { revision: schedule.revision, fire })
+}

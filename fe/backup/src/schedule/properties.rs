@@ -1,0 +1,134 @@
+//! Validation and meaning of a schedule's PROPERTIES. Each key is valid on its own, so concurrent ALTERs merge safely.
+
+use super::retention::{Period, Policy};
+use super::timing::interval_s;
+use crate::submit::backup::properties::timeout;
+use coffer_fe_meta::catalog::schedule::{TIME_ZONE, Target};
+use coffer_fe_meta::error::{Context as _, Error, Result};
+use coffer_fe_sql::ast::Properties;
+
+/// The largest `keep_*` or `full_every` count.
+const MAX_COUNT: u64 = 100_000;
+/// The longest property value.
+const MAX_VALUE_BYTES: usize = 64;
+/// A full backup may come 1% early, up to this much, so that start-up jitter does not postpone it by a whole slot.
+const MAX_FULL_EARLY_MS: u64 = 600_000;
+const KEYS: [&str; 10] = [
+    TIME_ZONE,
+    "type",
+    "full_every",
+    "timeout",
+    "keep_last",
+    "keep_hourly",
+    "keep_daily",
+    "keep_weekly",
+    "keep_monthly",
+    "keep_yearly",
+];
+
+#[derive(Debug, Clone, Copy)]
+enum FullEvery {
+    Runs(u64),
+    Millis(u64),
+}
+
+/// Parsed properties.
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// What retention keeps.
+    pub policy: Policy,
+    /// The timeout of each job, if set.
+    pub timeout_s: Option<u64>,
+    always_full: bool,
+    full_every: Option<FullEvery>,
+}
+
+impl Options {
+    /// Parse properties with lower-case keys.
+    pub fn parse(properties: &Properties) -> Result<Options> {
+        let mut options = Options::default();
+        for (key, value) in properties {
+            options.set(key, value).context(|| format!("Invalid backup schedule property {key} = '{value}'"))?;
+        }
+        Ok(options)
+    }
+
+    /// Whether the next backup of a database must be a full one.
+    pub fn needs_full(&self, target: &Target, now_ms: u64) -> bool {
+        let due = match (self.full_every, target.full_ms) {
+            (None, _) => false,
+            (Some(_), None) => true,
+            (Some(FullEvery::Runs(runs)), Some(_)) => target.incrementals >= runs.saturating_sub(1),
+            (Some(FullEvery::Millis(ms)), Some(last)) => now_ms.abs_diff(last) >= ms - MAX_FULL_EARLY_MS.min(ms / 100),
+        };
+        self.always_full || due
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<()> {
+        if !(1..=MAX_VALUE_BYTES).contains(&value.len()) {
+            return Err(Error::invalid(format!("use a value of 1 to {MAX_VALUE_BYTES} bytes")));
+        }
+        match key {
+            TIME_ZONE => {
+                coffer_table::zone::zone(value)?;
+            }
+            "type" if value.eq_ignore_ascii_case("full") => self.always_full = true,
+            "type" if value.eq_ignore_ascii_case("incremental") => self.always_full = false,
+            "type" => return Err(Error::invalid("use incremental or full")),
+            "full_every" => self.full_every = Some(full_every(value)?),
+            "timeout" => self.timeout_s = Some(timeout(Some(value.to_owned()), 0)?),
+            "keep_last" => self.policy.push((Period::Run, count(value)?)),
+            "keep_hourly" => self.policy.push((Period::Hour, count(value)?)),
+            "keep_daily" => self.policy.push((Period::Day, count(value)?)),
+            "keep_weekly" => self.policy.push((Period::Week, count(value)?)),
+            "keep_monthly" => self.policy.push((Period::Month, count(value)?)),
+            "keep_yearly" => self.policy.push((Period::Year, count(value)?)),
+            _ => return Err(unknown(key)),
+        }
+        Ok(())
+    }
+}
+
+/// Validate the properties of CREATE and return them as they are stored.
+pub fn for_create(given: &Properties) -> Result<Properties> {
+    let properties = normalize(given)?;
+    Options::parse(&properties)?;
+    Ok(properties)
+}
+
+/// Validate the properties of ALTER, where an empty value removes a key.
+pub fn for_alter(given: &Properties) -> Result<Properties> {
+    let properties = normalize(given)?;
+    let mut set = properties.clone();
+    set.retain(|_, value| !value.is_empty());
+    Options::parse(&set)?;
+    Ok(properties)
+}
+
+fn normalize(given: &Properties) -> Result<Properties> {
+    let mut properties = Properties::new();
+    for (key, value) in given {
+        let known = KEYS.into_iter().find(|known| known.eq_ignore_ascii_case(key)).ok_or_else(|| unknown(key))?;
+        if properties.insert(known.to_owned(), value.trim().to_owned()).is_some() {
+            return Err(Error::invalid(format!("Duplicated property: {key}")));
+        }
+    }
+    Ok(properties)
+}
+
+fn unknown(key: &str) -> Error {
+    Error::invalid(format!("Unknown backup schedule property '{key}'; use one of {}", KEYS.join(", ")))
+}
+
+fn count(value: &str) -> Result<u64> {
+    let parsed = value.parse::<u64>().ok().filter(|count| (1..=MAX_COUNT).contains(count));
+    parsed.ok_or_else(|| Error::invalid(format!("use a whole number from 1 to {MAX_COUNT}")))
+}
+
+fn full_every(value: &str) -> Result<FullEvery> {
+    let Some(at) = value.find(|c: char| !c.is_ascii_digit()) else { return count(value).map(FullEvery::Runs) };
+    let (number, unit) = value.split_at(at);
+    let number =
+        number.parse::<u64>().map_err(|_| Error::invalid("use a number of runs or a duration such as 7 DAY"))?;
+    Ok(FullEvery::Millis(interval_s(number, unit.trim())? * 1_000))
+}

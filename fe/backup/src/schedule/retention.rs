@@ -1,0 +1,104 @@
+//! Which snapshots of a schedule have expired. The current time is not an input, so a clock jump cannot age them.
+
+use super::timing::{seconds, to_local};
+use chrono::{DateTime, Datelike};
+use coffer_fe_meta::catalog::schedule::{Schedule, Success};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::DbId;
+use coffer_repo::{Listed, SnapshotId, SnapshotStatus};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What a retention rule counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Period {
+    /// Every snapshot.
+    Run,
+    /// Hours. A repeated hour counts twice.
+    Hour,
+    /// Calendar days.
+    Day,
+    /// Weeks from Monday.
+    Week,
+    /// Calendar months.
+    Month,
+    /// Calendar years.
+    Year,
+}
+
+/// Each rule keeps the newest snapshot in so many periods. An empty policy keeps everything.
+pub type Policy = Vec<(Period, u64)>;
+
+/// An intact snapshot of the schedule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    id: SnapshotId,
+    sequence: u64,
+    time_ms: u64,
+    held: bool,
+}
+
+/// The schedule's intact snapshots by the current name of their database, newest first.
+pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeMap<String, Vec<Candidate>> {
+    let mut all: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
+    for one in listed {
+        let intact = one.entry.status == SnapshotStatus::Complete && one.damage.is_none();
+        let Some(summary) = one.summary.filter(|_| intact) else { continue };
+        let Some(tag) = summary.schedule.filter(|tag| tag.id == schedule.id) else { continue };
+        let current = state.databases.get(&DbId(summary.database_id)).map(|database| &database.name);
+        let database = schedule.spec.database.as_ref().or(current).cloned().unwrap_or(summary.database);
+        let candidate =
+            Candidate { id: summary.id, sequence: tag.sequence, time_ms: summary.backup_time_ms, held: one.held };
+        all.entry(database).or_default().push(candidate);
+    }
+    for candidates in all.values_mut() {
+        candidates.sort_by_key(|candidate| Reverse(candidate.sequence));
+    }
+    all
+}
+
+/// The snapshots of one [`series`] to remove after `success`, oldest first. Fails unless that snapshot is in the series.
+pub fn expired(
+    series: &[Candidate],
+    success: &Success,
+    policy: &[(Period, u64)],
+    zone: &str,
+) -> Result<Vec<SnapshotId>> {
+    let newest = series.iter().position(|one| one.sequence == success.sequence && one.id.label() == success.label);
+    let newest = newest.ok_or_else(|| {
+        Error::not_found(format!(
+            "the newest snapshot '{}' is missing or damaged, so older ones were kept; use RUN BACKUP SCHEDULE",
+            success.label
+        ))
+    })?;
+    let series = &series[newest..];
+    let mut keep: Vec<bool> =
+        series.iter().map(|one| policy.is_empty() || one.held || one.sequence == success.sequence).collect();
+    for &(period, count) in policy {
+        let mut seen = BTreeSet::new();
+        for (one, kept) in series.iter().zip(keep.iter_mut()) {
+            if seen.len() as u64 >= count {
+                break;
+            }
+            *kept |= period_of(one, period, zone).is_none_or(|key| seen.insert(key));
+        }
+    }
+    Ok(series.iter().zip(keep).rev().filter(|(_, kept)| !*kept).map(|(one, _)| one.id.clone()).collect())
+}
+
+/// A number that is equal for snapshots of the same period; `None` for a time outside the calendar.
+fn period_of(candidate: &Candidate, period: Period, zone: &str) -> Option<i64> {
+    let utc = seconds(candidate.time_ms);
+    let local = to_local(utc, zone)?;
+    let date = DateTime::from_timestamp(local, 0)?.date_naive();
+    let day = i64::from(date.num_days_from_ce());
+    Some(match period {
+        Period::Run => candidate.sequence.cast_signed(),
+        Period::Hour => utc - local.rem_euclid(3_600),
+        Period::Day => day,
+        Period::Week => day - i64::from(date.weekday().num_days_from_monday()),
+        Period::Month => i64::from(date.year()) * 12 + i64::from(date.month0()),
+        Period::Year => i64::from(date.year()),
+    })
+}

@@ -1,0 +1,336 @@
+//! Timing, planning and retention against the real state machine, with a simulated clock.
+
+use super::planner::{MAX_JOBS_PER_SCHEDULE, Planner, Step, Task};
+use super::properties::{self, Options};
+use super::retention::{self, Period};
+use super::{statement, timing};
+use coffer_fe_meta::apply::apply;
+use coffer_fe_meta::catalog::cluster::Access;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::job::JobError;
+use coffer_fe_meta::catalog::schedule::{Schedule, ScheduleSpec, Selection, Success, Target, Timing};
+use coffer_fe_meta::command::{Command, NewBackup, NewRepository, Outcome, ScheduleChange};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_meta::{feature_version, fixtures};
+use coffer_fe_sql::ast::Properties;
+use coffer_proto::ids::{DbId, JobId};
+use coffer_repo::layout::{check_label, timestamp_text};
+use coffer_repo::{Content, Listed, ScheduleTag, SnapshotEntry, SnapshotId, SnapshotStatus, SnapshotSummary};
+use coffer_stdx::testing::seeds;
+use std::collections::BTreeSet;
+
+const MINUTE: u64 = 60_000;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
+fn at(utc: &str) -> u64 {
+    format!("{utc}:00Z").parse::<jiff::Timestamp>().unwrap().as_millisecond().cast_unsigned()
+}
+
+fn random(seed: &mut u64, below: u64) -> u64 {
+    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    (*seed >> 24) % below
+}
+
+fn property(key: &str, value: &str) -> Properties {
+    Properties::from([(key.to_owned(), value.to_owned())])
+}
+
+/// Databases `d0`, `d1`, ... and an hourly schedule `s` for all of them, created at time 0.
+fn cluster(databases: u64) -> State {
+    let mut state = State { rules: feature_version::KNOWN, ..State::default() };
+    for id in 0..databases {
+        let sample = fixtures::database(vec![fixtures::table("t", &["t"])]);
+        state.databases.insert(DbId(id), Database { id: DbId(id), name: format!("d{id}"), ..sample });
+    }
+    let repository = NewRepository {
+        name: "r".to_owned(),
+        remote_name: "r".to_owned(),
+        read_only: false,
+        access: Access::Local,
+        location: "file:///r".to_owned(),
+        properties: Properties::new(),
+        now_ms: 0,
+        limits: None,
+    };
+    apply(&mut state, &Command::CreateRepository(repository)).into_result().unwrap();
+    let spec = ScheduleSpec {
+        name: "s".to_owned(),
+        database: None,
+        repository: state.repository("r").unwrap().id,
+        selection: Selection::default(),
+        timing: Timing::Every { count: 1, unit: "HOUR".to_owned() },
+        properties: Properties::new(),
+    };
+    apply(&mut state, &command(ScheduleChange::Create(Box::new(spec)), 0)).into_result().unwrap();
+    state
+}
+
+fn record(state: &State) -> &Schedule {
+    state.find_schedule("s").unwrap()
+}
+
+fn command(change: ScheduleChange, now_ms: u64) -> Command {
+    Command::Schedule { id: "id".to_owned(), change, now_ms }
+}
+
+fn proposal(state: &State, task: &Task, now_ms: u64) -> Command {
+    let change = match task.step.clone() {
+        Step::Advance { revision, fire } => ScheduleChange::Advance { revision, fire },
+        Step::Retain { sequence } => ScheduleChange::Retained { sequences: vec![sequence], error: None, retry: false },
+        Step::Start { database, ticket } => {
+            let backup = serde_json::json!({
+                "db": state.database(&database).unwrap().id, "repository": record(state).spec.repository,
+                "label": "l", "objects": [], "timestamp": "", "timeout_s": 600, "pack_prefix": "ab", "now_ms": now_ms,
+            });
+            ScheduleChange::Start { ticket, backup: Box::new(serde_json::from_value::<NewBackup>(backup).unwrap()) }
+        }
+    };
+    command(change, now_ms)
+}
+
+/// Carry out everything that a new leader plans; returns the number of jobs started.
+fn lead(state: &mut State, now_ms: u64) -> usize {
+    let before = state.active_jobs().count();
+    while let Some(task) = Planner::default().plan(state, now_ms, 0).first() {
+        let command = proposal(state, task, now_ms);
+        apply(state, &command).into_result().unwrap();
+    }
+    state.active_jobs().count() - before
+}
+
+fn end_jobs(state: &mut State) {
+    let jobs: Vec<JobId> = state.active_jobs().map(|job| job.id()).collect();
+    for job in jobs {
+        let error = JobError { kind: "CANCELLED".to_owned(), message: String::new() };
+        apply(state, &Command::CancelJob { job, error, now_ms: 1 }).into_result().unwrap();
+    }
+}
+
+#[test]
+fn cron_slots_follow_the_zone_through_daylight_saving_changes() {
+    // Berlin changes at 01:00 UTC on both days. Slots are in minutes after the start.
+    let (spring, autumn) = ("2024-03-30T23:59", "2024-10-26T23:59");
+    for (cron, zone, start, slots) in [
+        ("30 2 * * *", "Europe/Berlin", spring, [61, 1_471, 2_911]),
+        ("0,30 2,3 * * *", "Europe/Berlin", spring, [61, 91, 1_441]),
+        ("0 * * * *", "Europe/Berlin", spring, [1, 61, 121]),
+        ("30 2 * * *", "Europe/Berlin", autumn, [31, 1_531, 2_971]),
+        ("30 2 * * *", "Europe/Berlin", "2024-10-27T01:10", [1_460, 2_900, 4_340]),
+        ("0 * * * *", "Europe/Berlin", autumn, [1, 61, 121]),
+        ("*/30 * * * *", "Europe/Berlin", "2024-10-27T00:30", [30, 60, 90]),
+        ("@daily", "+08:00", spring, [961, 2_401, 3_841]),
+    ] {
+        let mut schedule = record(&cluster(0)).clone();
+        schedule.spec.timing = Timing::Cron(cron.to_owned());
+        schedule.spec.properties = property("time_zone", zone);
+        schedule.cursor_ms = at(start);
+        for minutes in slots {
+            schedule.cursor_ms = timing::next_slot(&schedule).unwrap();
+            assert_eq!(schedule.cursor_ms, at(start) + minutes * MINUTE, "{cron} from {start}");
+        }
+    }
+}
+
+#[test]
+fn bad_timings_and_properties_are_refused() {
+    for cron in ["", "* * *", "61 * * * *", "*/0 * * * *", "0 0 30 2 *", "0 0 0 1 1 * 2030", "@reboot", "* * * * é"] {
+        assert!(timing::check(&Timing::Cron(cron.to_owned()), DAY).is_err(), "{cron}");
+    }
+    timing::check(&Timing::Cron("0 0 29 2 *".to_owned()), DAY).unwrap();
+    for count in [0, 1_000, u64::MAX] {
+        assert!(timing::check(&Timing::Every { count, unit: "WEEK".to_owned() }, DAY).is_err());
+    }
+    for key in ["keep_last", "keep_yearly", "full_every", "timeout", "type", "time_zone", "colour"] {
+        for value in ["", "0", "-1", "1.5", "0d", "7 moons", "99999999999999999999"] {
+            assert!(properties::for_create(&property(key, value)).unwrap_err().message().contains(key), "{value}");
+        }
+        assert_eq!(properties::for_alter(&property(key, "")).is_ok(), key != "colour");
+    }
+    assert_eq!(properties::for_create(&property("KEEP_Last", " 3 ")).unwrap(), property("keep_last", "3"));
+}
+
+#[test]
+fn full_every_counts_runs_or_time() {
+    for (value, incrementals, now_ms, full) in [
+        ("3", 1, 0, false),
+        ("3", 2, 0, true),
+        ("7d", 99, 106 * DAY, false),
+        ("7 DAY", 0, 107 * DAY - 900, true),
+        ("7d", 0, DAY, true),
+    ] {
+        let options = Options::parse(&property("full_every", value)).unwrap();
+        let target = Target { incrementals, full_ms: Some(100 * DAY), ..Target::default() };
+        assert_eq!(options.needs_full(&target, now_ms), full, "{value} {incrementals} {now_ms}");
+        assert!(options.needs_full(&Target::default(), now_ms));
+    }
+    assert!(!Options::default().needs_full(&Target::default(), 0));
+}
+
+#[test]
+fn labels_are_valid_for_any_name() {
+    assert_eq!(statement::label("s", "shop", at("2026-03-01T14:00"), 255), "s_shop_20260301T140000Z_000000ff");
+    for name in ["a".repeat(64), "库".repeat(64), format!("a{}", "𠀀".repeat(63)), "a/b c".to_owned()] {
+        let label = statement::label(&name, &name, DAY, u32::MAX);
+        check_label(&label).unwrap();
+        assert!(label.starts_with(&statement::label_part(&name)));
+    }
+}
+
+#[test]
+fn missed_slots_collapse_and_the_schedule_survives_clock_jumps() {
+    let mut state = cluster(1);
+    for (now_ms, jobs) in [
+        (HOUR - 1, 0),
+        (HOUR, 1),
+        (HOUR - MINUTE, 0),
+        (HOUR, 0),
+        (9 * HOUR, 1),
+        (9 * HOUR + 1, 0),
+        (9_000 * DAY, 1),
+        (9 * HOUR + MINUTE, 0),
+        (10 * HOUR, 1),
+    ] {
+        assert_eq!(lead(&mut state, now_ms), jobs, "at {now_ms}");
+        end_jobs(&mut state);
+    }
+    apply(&mut state, &command(ScheduleChange::Pause, 10 * HOUR));
+    assert_eq!(lead(&mut state, DAY), 0);
+    apply(&mut state, &command(ScheduleChange::Resume, DAY));
+    assert_eq!((lead(&mut state, DAY), lead(&mut state, DAY + HOUR)), (0, 1));
+}
+
+#[test]
+fn each_slot_runs_once_despite_lost_late_and_repeated_proposals() {
+    for seed in seeds(200) {
+        let (mut state, mut rng, mut sent) = (cluster(1), seed, Vec::new());
+        for slot in 1..=10 {
+            let mut jobs = 0;
+            for _ in 0..random(&mut rng, 20) {
+                // Each turn has a new leader with a skewed clock.
+                let now_ms = slot * HOUR - MINUTE + random(&mut rng, 5 * MINUTE);
+                for task in Planner::default().plan(&state, now_ms, 0) {
+                    sent.push(proposal(&state, &task, now_ms));
+                }
+                if let Some(command) = sent.iter().rev().nth(random(&mut rng, 6) as usize) {
+                    jobs += usize::from(matches!(apply(&mut state, command), Outcome::Created(_)));
+                    end_jobs(&mut state);
+                }
+            }
+            assert_eq!(jobs + lead(&mut state, slot * HOUR + 5 * MINUTE), 1, "seed {seed}, slot {slot}");
+            end_jobs(&mut state);
+        }
+    }
+}
+
+#[test]
+fn databases_take_turns_within_the_job_limit() {
+    let mut state = cluster(10);
+    for slot in 1..=3 {
+        assert_eq!(lead(&mut state, slot * HOUR), MAX_JOBS_PER_SCHEDULE);
+        end_jobs(&mut state);
+    }
+    assert_eq!(state.backups.values().map(|job| job.db).collect::<BTreeSet<_>>().len(), 10);
+}
+
+#[test]
+fn a_failed_submit_backs_off_and_lets_other_databases_run() {
+    let mut state = cluster(5);
+    apply(&mut state, &command(ScheduleChange::Run, 0));
+    let mut planner = Planner::default();
+    let failing = planner.plan(&state, 0, 0).remove(0);
+    planner.ended(failing.clone(), false, 0);
+    let fifth = planner.plan(&state, 0, 999).remove(0);
+    assert_ne!(fifth, failing);
+    planner.ended(fifth, false, 999);
+    assert_eq!(planner.plan(&state, 0, 1_000), [failing]);
+}
+
+/// A snapshot of `d0` whose label is its sequence number.
+fn snapshot(sequence: u64, time_ms: u64) -> Listed {
+    let (label, timestamp) = (sequence.to_string(), timestamp_text(time_ms));
+    let summary = SnapshotSummary {
+        id: SnapshotId::new(&label, &timestamp).unwrap(),
+        database: "d0".to_owned(),
+        database_id: 0,
+        cluster_id: String::new(),
+        backup_time_ms: time_ms,
+        content: Content::All,
+        incremental: true,
+        new_bytes: 0,
+        reused_bytes: 0,
+        schedule: Some(ScheduleTag { id: "id".to_owned(), name: "s".to_owned(), sequence }),
+    };
+    let entry = SnapshotEntry { label, timestamp, status: SnapshotStatus::Complete };
+    Listed { entry, summary: Some(summary), damage: None, held: false }
+}
+
+fn expired(listed: &[Listed], sequence: u64, policy: &[(Period, u64)], zone: &str) -> Result<Vec<u64>> {
+    let state = cluster(2);
+    let series = retention::series(&state, record(&state), listed.to_vec());
+    let success = Success { db: DbId(0), label: sequence.to_string(), sequence, finished_ms: 0 };
+    let ids = retention::expired(&series["d0"], &success, policy, zone)?;
+    Ok(ids.iter().map(|id| id.label().parse().unwrap()).collect())
+}
+
+#[test]
+fn retention_counts_periods_that_have_a_snapshot() {
+    // 3 March 2024 was a Sunday.
+    let times = [
+        "2020-06-01T00:00",
+        "2024-01-10T00:00",
+        "2024-03-03T10:00",
+        "2024-03-03T20:00",
+        "2024-03-04T09:00",
+        "2024-03-04T09:30",
+    ];
+    let listed: Vec<Listed> = (0..).zip(times).map(|(sequence, time)| snapshot(sequence, at(time))).collect();
+    for (policy, zone, gone) in [
+        (vec![], "UTC", vec![]),
+        (vec![(Period::Run, 2)], "UTC", vec![0_u64, 1, 2, 3]),
+        (vec![(Period::Hour, 3)], "UTC", vec![0, 1, 4]),
+        (vec![(Period::Day, 3)], "UTC", vec![0, 2, 4]),
+        (vec![(Period::Day, 3)], "Asia/Shanghai", vec![0, 3, 4]),
+        (vec![(Period::Week, 2)], "UTC", vec![0, 1, 2, 4]),
+        (vec![(Period::Month, 2)], "UTC", vec![0, 2, 3, 4]),
+        (vec![(Period::Year, 2), (Period::Run, 2)], "UTC", vec![1, 2, 3]),
+    ] {
+        assert_eq!(expired(&listed, 5, &policy, zone).unwrap(), gone, "{policy:?} {zone}");
+    }
+}
+
+#[test]
+fn retention_expires_only_its_own_older_snapshots_after_an_intact_one() {
+    let mut listed: Vec<Listed> = (0..9).map(|sequence| snapshot(sequence, DAY)).collect();
+    listed[0].held = true;
+    listed[1].summary.as_mut().unwrap().schedule = None;
+    listed[2].summary.as_mut().unwrap().schedule.as_mut().unwrap().id = "namesake".to_owned();
+    listed[3].summary.as_mut().unwrap().database_id = 1;
+    listed[4].damage = Some(Error::corrupt("bad info"));
+    // Taken before the database was recreated, and before it was renamed.
+    listed[5].summary.as_mut().unwrap().database_id = 99;
+    listed[6].summary.as_mut().unwrap().database = "old".to_owned();
+    assert_eq!(expired(&listed, 7, &[(Period::Run, 1)], "UTC").unwrap(), [5, 6]);
+    for unusable in [4, 9] {
+        assert!(expired(&listed, unusable, &[(Period::Run, 1)], "UTC").is_err());
+    }
+}
+
+#[test]
+fn retention_keeps_its_counts_whatever_the_clock_does() {
+    for seed in seeds(100) {
+        let (mut rng, mut now_ms, mut listed, mut days) = (seed, DAY, Vec::new(), BTreeSet::new());
+        for sequence in 0..40 {
+            now_ms = if random(&mut rng, 5) == 0 { random(&mut rng, 30_000) * DAY } else { now_ms + 7 * HOUR };
+            days.insert(now_ms / DAY);
+            listed.push(snapshot(sequence, now_ms));
+            let gone = expired(&listed, sequence, &[(Period::Run, 3), (Period::Day, 5)], "UTC").unwrap();
+            assert!(gone.iter().all(|old| old + 3 <= sequence), "seed {seed}");
+            listed.retain(|one| !gone.contains(&one.entry.label.parse::<u64>().unwrap()));
+            let kept: BTreeSet<&str> = listed.iter().map(|one| &one.entry.timestamp[..10]).collect();
+            assert_eq!(kept.len(), days.len().min(5), "seed {seed}");
+            assert!(listed.len() <= 7, "seed {seed}");
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The times at which a schedule runs, including daylight-saving changes.
+
+use chrono::DateTime;
+use coffer_fe_meta::catalog::schedule::{Schedule, TIME_ZONE, Timing};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_table::zone;
+use croner::Cron;
+
+const DAY_S: u64 = 86_400;
+const SECOND_US: i64 = 1_000_000;
+/// The longest EVERY or `full_every` interval.
+const MAX_INTERVAL_DAYS: u64 = 3_660;
+/// The longest cron expression.
+const MAX_CRON_BYTES: usize = 512;
+
+/// The name of a schedule's time zone.
+pub fn zone_of(schedule: &Schedule) -> &str {
+    schedule.spec.properties.get(TIME_ZONE).map_or("UTC", String::as_str)
+}
+
+/// Refuse a timing that is malformed or never fires.
+pub fn check(timing: &Timing, now_ms: u64) -> Result<()> {
+    match timing {
+        Timing::Every { count, unit } => interval_s(*count, unit).map(|_| ()),
+        Timing::Cron(text) => match next_match(&parse_cron(text)?, seconds(now_ms)) {
+            Some(_) => Ok(()),
+            None => Err(Error::invalid(format!("The cron expression '{text}' never fires; check its day and month"))),
+        },
+    }
+}
+
+/// The first slot after the schedule's cursor, in milliseconds since the epoch.
+pub fn next_slot(schedule: &Schedule) -> Option<u64> {
+    let after = seconds(schedule.cursor_ms);
+    let next = match &schedule.spec.timing {
+        Timing::Cron(text) => next_in_zone(&parse_cron(text).ok()?, zone_of(schedule), after)?,
+        Timing::Every { count, unit } => {
+            let step = interval_s(*count, unit).ok()?.cast_signed();
+            after + step - (after - seconds(schedule.origin_ms)).rem_euclid(step)
+        }
+    };
+    u64::try_from(next).ok()?.checked_mul(1_000)
+}
+
+/// The length of `count` units in seconds.
+pub(super) fn interval_s(count: u64, unit: &str) -> Result<u64> {
+    let unit_s = match unit.to_ascii_lowercase().as_str() {
+        "s" | "second" | "seconds" => 1,
+        "m" | "minute" | "minutes" => 60,
+        "h" | "hour" | "hours" => 3_600,
+        "d" | "day" | "days" => DAY_S,
+        "w" | "week" | "weeks" => 7 * DAY_S,
+        _ => return Err(Error::invalid(format!("unknown unit '{unit}'; use SECOND, MINUTE, HOUR, DAY or WEEK"))),
+    };
+    count.checked_mul(unit_s).filter(|total| (1..=MAX_INTERVAL_DAYS * DAY_S).contains(total)).ok_or_else(|| {
+        Error::invalid(format!("the interval {count} {unit} is out of range; use 1 SECOND to {MAX_INTERVAL_DAYS} DAY"))
+    })
+}
+
+pub(super) fn seconds(ms: u64) -> i64 {
+    (ms / 1_000).cast_signed()
+}
+
+/// The wall-clock time in a zone, as seconds since 1970-01-01 00:00 on that clock.
+pub(super) fn to_local(utc_s: i64, zone_name: &str) -> Option<i64> {
+    Some(zone::to_local(utc_s.checked_mul(SECOND_US)?, zone::zone(zone_name).ok()?)? / SECOND_US)
+}
+
+fn parse_cron(text: &str) -> Result<Cron> {
+    if text.len() > MAX_CRON_BYTES {
+        return Err(Error::invalid(format!("A cron expression has at most {MAX_CRON_BYTES} bytes; use ranges")));
+    }
+    let invalid = |why: &str| {
+        Error::invalid(format!(
+            "Invalid cron expression '{text}': {why}. Give minute, hour, day of month, month and day of week, as in \
+             \"30 2 * * *\", optionally preceded by seconds"
+        ))
+    };
+    if !text.is_ascii() {
+        return Err(invalid("it contains non-ASCII characters"));
+    }
+    // A year field would let a schedule end silently.
+    if !text.trim().starts_with('@') && !matches!(text.split_whitespace().count(), 5 | 6) {
+        return Err(invalid("it must have 5 or 6 fields"));
+    }
+    text.parse::<Cron>().map_err(|error| invalid(error.to_string().trim_end_matches('.')))
+}
+
+/// The next matching wall-clock time.
+fn next_match(cron: &Cron, local_s: i64) -> Option<i64> {
+    let local = DateTime::from_timestamp(local_s, 0)?.naive_utc();
+    Some(cron.find_next_occurrence(&local, false).ok()?.and_utc().timestamp())
+}
+
+fn next_in_zone(cron: &Cron, zone_name: &str, after: i64) -> Option<i64> {
+    let rules = zone::zone(zone_name).ok()?;
+    let mut local = to_local(after, zone_name)?;
+    let mut next = after;
+    // A repeated time maps to its first occurrence, which may have passed. A skipped time maps to the end of the gap.
+    while next <= after {
+        local = next_match(cron, local)?;
+        next = zone::to_utc_seconds(local.checked_mul(SECOND_US)?, rules)?;
+    }
+    if (0..24).all(|hour| matches!(cron.pattern.hour_match(hour), Ok(true))) {
+        // Second occurrences count too. They use the offset that applies after the change.
+        let tomorrow = after + DAY_S.cast_signed();
+        let offset = to_local(tomorrow, zone_name)? - tomorrow;
+        let repeated = next_match(cron, after + offset)?;
+        if to_local(repeated - offset, zone_name)? == repeated {
+            next = next.min(repeated - offset);
+        }
+    }
+    Some(next)
+}

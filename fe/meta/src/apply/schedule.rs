@@ -1,0 +1,223 @@
+//! Changes to backup schedules, and how jobs, renames and repositories affect them.
+
+use super::job::create_backup;
+use crate::catalog::job::BackupState;
+use crate::catalog::schedule::{Failure, Schedule, ScheduleSpec, ScheduledRun, Success, TIME_ZONE, Target, Timing};
+use crate::command::{NewBackup, Outcome, ScheduleChange};
+use crate::error::{self, Error, Result};
+use crate::limits;
+use crate::state::State;
+use coffer_proto::ids::{JobId, RepositoryId};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_ms: u64) -> Result<Outcome> {
+    match change {
+        ScheduleChange::Create(spec) => create(state, id, spec, now_ms)?,
+        ScheduleChange::Alter { timing, properties } => alter(revise(state, id)?, timing.as_ref(), properties, now_ms),
+        ScheduleChange::Pause => {
+            let schedule = revise(state, id)?;
+            schedule.paused = true;
+            for target in schedule.targets.values_mut() {
+                target.ticket = None;
+            }
+        }
+        ScheduleChange::Resume => {
+            let schedule = revise(state, id)?;
+            if schedule.paused {
+                schedule.paused = false;
+                schedule.cursor_ms = schedule.cursor_ms.max(now_ms);
+            }
+        }
+        ScheduleChange::Run => queue(state, id)?,
+        ScheduleChange::Drop => state.schedules.retain(|key, _| key != id),
+        ScheduleChange::Advance { revision, fire } => {
+            if known(state, id)?.revision != *revision {
+                return Err(stale());
+            }
+            revise(state, id)?.cursor_ms = now_ms;
+            if *fire {
+                queue(state, id)?;
+            }
+        }
+        ScheduleChange::Start { ticket, backup } => return start(state, id, *ticket, backup),
+        ScheduleChange::NotStarted { database, ticket, error, retry } => {
+            let target = queued(known(state, id)?, database, *ticket)?;
+            target.error = error.as_deref().map(|message| failure(message, now_ms));
+            target.ticket = retry.then_some(*ticket);
+        }
+        ScheduleChange::Retained { sequences, error, retry } => {
+            let schedule = known(state, id)?;
+            schedule.retention_error = error.as_deref().map(|message| failure(message, now_ms));
+            for target in schedule.targets.values_mut() {
+                if target.success.as_ref().is_some_and(|success| sequences.binary_search(&success.sequence).is_ok()) {
+                    target.retention_pending &= *retry;
+                }
+            }
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+fn create(state: &mut State, id: &str, spec: &ScheduleSpec, now_ms: u64) -> Result<()> {
+    if state.find_schedule(&spec.name).is_some() {
+        return Err(Error::already_exists(format!(
+            "Backup schedule '{}' already exists; choose another name or use ALTER BACKUP SCHEDULE",
+            spec.name
+        )));
+    }
+    if state.schedules.len() >= limits::MAX_SCHEDULES {
+        return Err(Error::limit(format!(
+            "a cluster has at most {} backup schedules; drop one, or combine them with FOR ALL DATABASES",
+            limits::MAX_SCHEDULES
+        )));
+    }
+    let repository = state.repositories.get(&spec.repository);
+    let repository = repository.ok_or_else(|| error::unknown_repository(&spec.repository.to_string()))?;
+    if repository.read_only {
+        let name = &repository.name;
+        return Err(Error::denied(format!("Repository {name} is read only; a schedule needs a writable repository")));
+    }
+    if let Some(database) = &spec.database {
+        state.database(database)?;
+    }
+    let schedule = Schedule {
+        id: id.to_owned(),
+        spec: spec.clone(),
+        created_ms: now_ms,
+        paused: false,
+        origin_ms: now_ms,
+        cursor_ms: now_ms,
+        revision: 0,
+        sequence: 0,
+        targets: BTreeMap::new(),
+        retention_error: None,
+    };
+    state.schedules.insert(id.to_owned(), schedule);
+    Ok(())
+}
+
+fn alter(schedule: &mut Schedule, timing: Option<&Timing>, properties: &BTreeMap<String, String>, now_ms: u64) {
+    // A script that keeps setting the same interval must not keep postponing the next run.
+    let timing = timing.filter(|timing| **timing != schedule.spec.timing);
+    if let Some(timing) = timing {
+        schedule.spec.timing = timing.clone();
+        schedule.origin_ms = now_ms;
+    }
+    let old_zone = schedule.spec.properties.get(TIME_ZONE).cloned();
+    schedule.spec.properties.extend(properties.clone());
+    schedule.spec.properties.retain(|_, value| !value.is_empty());
+    if timing.is_some() || schedule.spec.properties.get(TIME_ZONE) != old_zone.as_ref() {
+        schedule.cursor_ms = schedule.cursor_ms.max(now_ms);
+    }
+    if !schedule.spec.has_retention() {
+        schedule.retention_error = None;
+    }
+}
+
+/// Queue a run for each database that has none queued, and forget databases that the schedule no longer covers.
+fn queue(state: &mut State, id: &str) -> Result<()> {
+    let only = known(state, id)?.spec.database.clone();
+    let names: BTreeSet<String> = match only {
+        Some(name) => BTreeSet::from([name]),
+        None => {
+            let used = state.databases.values().filter(|db| !db.tables.is_empty() || !db.views.is_empty());
+            used.map(|db| db.name.clone()).collect()
+        }
+    };
+    let schedule = revise(state, id)?;
+    schedule.targets.retain(|name, _| names.contains(name));
+    for name in names {
+        schedule.targets.entry(name).or_default().ticket.get_or_insert(schedule.revision);
+    }
+    Ok(())
+}
+
+fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result<Outcome> {
+    let database = state.databases.get(&backup.db).ok_or_else(stale)?.name.clone();
+    queued(known(state, id)?, &database, ticket)?;
+    let Outcome::Created(job) = create_backup(state, backup)? else {
+        return Err(Error::bug("a new backup job has no id"));
+    };
+    let schedule = known(state, id)?;
+    schedule.sequence = backup.now_ms.max(schedule.sequence + 1);
+    let run = ScheduledRun { id: id.to_owned(), name: schedule.spec.name.clone(), sequence: schedule.sequence };
+    let target = queued(schedule, &database, ticket)?;
+    target.ticket = None;
+    target.job = Some(JobId(job));
+    if let Some(record) = state.backups.get_mut(&JobId(job)) {
+        record.schedule = Some(run);
+    }
+    Ok(Outcome::Created(job))
+}
+
+/// Call after a job changed state. If a scheduled backup has just ended, its schedule records the result.
+pub(super) fn record_outcome(state: &mut State, id: JobId) {
+    let Some(job) = state.backups.get(&id).filter(|job| job.state.is_over()) else { return };
+    let Some(run) = &job.schedule else { return };
+    let Some(schedule) = state.schedules.get_mut(&run.id) else { return };
+    let Some(target) = schedule.targets.values_mut().find(|target| target.job == Some(id)) else { return };
+    let finished_ms = job.times.finished;
+    if job.state != BackupState::Finished {
+        let cause = job.error.as_ref().map_or("no cause recorded", |error| error.message.as_str());
+        target.error = Some(failure(&format!("backup job {id} was cancelled: {cause}"), finished_ms));
+        return;
+    }
+    target.success = Some(Success { db: job.db, label: job.label.clone(), sequence: run.sequence, finished_ms });
+    target.error = None;
+    // A pass without rules only clears the error.
+    target.retention_pending = schedule.spec.has_retention() || schedule.retention_error.is_some();
+    if job.incremental {
+        target.incrementals += 1;
+    } else {
+        target.incrementals = 0;
+        target.full_ms = Some(job.times.created);
+    }
+}
+
+pub(super) fn follow_rename(state: &mut State, old: &str, new: &str) {
+    for schedule in state.schedules.values_mut() {
+        if schedule.spec.database.as_deref() == Some(old) {
+            schedule.spec.database = Some(new.to_owned());
+        }
+        if let Some(target) = schedule.targets.remove(old) {
+            schedule.targets.insert(new.to_owned(), target);
+        }
+    }
+}
+
+pub(super) fn check_repository_unused(state: &State, repository: RepositoryId) -> Result<()> {
+    match state.schedules.values().find(|schedule| schedule.spec.repository == repository) {
+        None => Ok(()),
+        Some(schedule) => Err(Error::conflict(format!(
+            "Cannot drop the repository: backup schedule '{}' uses it; run DROP BACKUP SCHEDULE first",
+            schedule.spec.name
+        ))),
+    }
+}
+
+fn known<'a>(state: &'a mut State, id: &str) -> Result<&'a mut Schedule> {
+    let key = id.to_owned();
+    state.schedules.get_mut(&key).ok_or_else(|| Error::not_found("The backup schedule was dropped"))
+}
+
+/// The schedule, with its revision raised.
+fn revise<'a>(state: &'a mut State, id: &str) -> Result<&'a mut Schedule> {
+    let schedule = known(state, id)?;
+    schedule.revision += 1;
+    Ok(schedule)
+}
+
+fn queued<'a>(schedule: &'a mut Schedule, database: &str, ticket: u64) -> Result<&'a mut Target> {
+    schedule.targets.get_mut(database).filter(|target| target.ticket == Some(ticket)).ok_or_else(stale)
+}
+
+fn stale() -> Error {
+    Error::conflict("the backup schedule changed after this step was planned")
+}
+
+fn failure(message: &str, at_ms: u64) -> Failure {
+    Failure { at_ms, message: message.chars().take(limits::MAX_SCHEDULE_ERROR_CHARS).collect() }
+}
+
+#[cfg(test)]
+mod tests;

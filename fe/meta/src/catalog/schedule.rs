@@ -1,0 +1,149 @@
+//! Backup schedules: their definitions and the progress of their runs. Times are milliseconds since the epoch.
+
+use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The property that names a schedule's time zone.
+pub const TIME_ZONE: &str = "time_zone";
+
+/// A backup schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// Random for each CREATE. Retention recognises its snapshots by it.
+    pub id: String,
+    /// The definition.
+    pub spec: ScheduleSpec,
+    /// When it was created.
+    pub created_ms: u64,
+    /// Whether slots are ignored.
+    pub paused: bool,
+    /// The time from which EVERY counts.
+    pub origin_ms: u64,
+    /// Slots up to this time have been handled.
+    pub cursor_ms: u64,
+    /// Raised by every statement and every move of the cursor.
+    pub revision: u64,
+    /// The sequence number of the newest job.
+    pub sequence: u64,
+    /// Progress by database name.
+    pub targets: BTreeMap<String, Target>,
+    /// Why the last retention pass failed.
+    pub retention_error: Option<Failure>,
+}
+
+impl Schedule {
+    /// Whether the last run of any database, or the last retention pass, failed.
+    pub fn has_failed(&self) -> bool {
+        self.retention_error.is_some() || self.targets.values().any(|target| target.error.is_some())
+    }
+
+    /// The databases that await retention, each with its last success.
+    pub fn pending_retention(&self) -> impl Iterator<Item = (&str, &Success)> {
+        let pending = self.targets.iter().filter(|(_, target)| target.retention_pending);
+        pending.filter_map(|(name, target)| Some((name.as_str(), target.success.as_ref()?)))
+    }
+}
+
+/// What CREATE BACKUP SCHEDULE defines.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduleSpec {
+    /// Unique and case-sensitive.
+    pub name: String,
+    /// `None` for all databases. A name rather than an id, so that a recreated database stays protected.
+    pub database: Option<String>,
+    /// Where snapshots go.
+    pub repository: RepositoryId,
+    /// ON or EXCLUDE.
+    pub selection: Selection,
+    /// CRON or EVERY.
+    pub timing: Timing,
+    /// Validated properties with lower-case keys.
+    pub properties: BTreeMap<String, String>,
+}
+
+impl ScheduleSpec {
+    /// Whether any retention rule is set.
+    pub fn has_retention(&self) -> bool {
+        self.properties.keys().any(|key| key.starts_with("keep_"))
+    }
+}
+
+/// The objects to back up. The default selects everything.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Selection {
+    /// Whether `named` lists what to leave out.
+    pub exclude: bool,
+    /// ON (ALL TABLES).
+    pub all_tables: bool,
+    /// ON (ALL VIEWS).
+    pub all_views: bool,
+    /// Tables and views, each with partitions; none means all.
+    pub named: Vec<(String, Vec<String>)>,
+}
+
+/// When a schedule runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Timing {
+    /// A cron expression.
+    Cron(String),
+    /// A fixed interval.
+    Every {
+        /// Number of units.
+        count: u64,
+        /// The unit's keyword, SECOND to WEEK.
+        unit: String,
+    },
+}
+
+/// The progress of one database under one schedule.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    /// Set while a run is queued: the revision that queued it.
+    pub ticket: Option<u64>,
+    /// The newest job, running or ended.
+    pub job: Option<JobId>,
+    /// The newest successful run.
+    pub success: Option<Success>,
+    /// The newest failure since then.
+    pub error: Option<Failure>,
+    /// When the newest successful full backup started.
+    pub full_ms: Option<u64>,
+    /// Successful incremental backups since then.
+    pub incrementals: u64,
+    /// Whether retention has yet to complete for `success`.
+    pub retention_pending: bool,
+}
+
+/// A run that finished.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Success {
+    /// The database it backed up.
+    pub db: DbId,
+    /// The snapshot's label.
+    pub label: String,
+    /// See [`ScheduledRun::sequence`].
+    pub sequence: u64,
+    /// When it finished.
+    pub finished_ms: u64,
+}
+
+/// A recorded error.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failure {
+    /// When it happened.
+    pub at_ms: u64,
+    /// The cause.
+    pub message: String,
+}
+
+/// Links a job and its snapshot to a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduledRun {
+    /// The schedule's id.
+    pub id: String,
+    /// The schedule's name.
+    pub name: String,
+    /// Increases with each job of the schedule, even when the clock goes back.
+    pub sequence: u64,
+}

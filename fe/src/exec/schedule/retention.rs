@@ -1,0 +1,117 @@
+//! One retention pass of a schedule: list, expire, prune and record the result. Safe to interrupt and repeat.
+
+use crate::exec::context::Context;
+use crate::exec::{backup, repository};
+use coffer_fe_backup::schedule::properties::Options;
+use coffer_fe_backup::schedule::retention::{expired, series};
+use coffer_fe_backup::schedule::{statement, timing};
+use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::command::{Command, ScheduleChange};
+use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
+use coffer_fe_meta::state::State;
+use coffer_repo::{Listed, Repository, SnapshotId};
+use coffer_stdx::time::now_ms;
+use std::time::Duration;
+
+/// Added to the repository timeout for each label that is read.
+const TIMEOUT_PER_LABEL: Duration = Duration::from_millis(100);
+/// Added to the repository timeout for expiring one snapshot.
+const EXPIRE_TIMEOUT: Duration = Duration::from_secs(300);
+const REPOSITORY: &str = "the repository";
+
+#[derive(Default)]
+struct Report {
+    /// The first problem.
+    error: Option<String>,
+    /// Whether another pass may get further.
+    retry: bool,
+}
+
+impl Report {
+    fn add(&mut self, error: &Error) {
+        let in_use = error.kind() == ErrorKind::Conflict;
+        self.retry |= in_use || error.kind().is_transient();
+        if !in_use && self.error.is_none() {
+            self.error = Some(error.to_string());
+        }
+    }
+}
+
+/// Run the pending retention of the schedule with this id. Returns false if it must be repeated.
+pub(super) async fn run(context: &Context, id: String) -> Result<bool> {
+    let state = context.meta.view(State::clone);
+    let Some(schedule) = state.schedules.get(&id) else { return Ok(true) };
+    let mut sequences: Vec<u64> = schedule.pending_retention().map(|(_, success)| success.sequence).collect();
+    sequences.sort_unstable();
+    let mut report = Report::default();
+    if schedule.spec.has_retention() {
+        let result = pass(context, &state, schedule, &mut report).await;
+        if let Err(error) = result {
+            report.add(&error);
+        }
+    }
+    let Report { error, retry } = report;
+    if let Some(error) = &error {
+        tracing::warn!(schedule = %schedule.spec.name, retry, %error, "retention failed");
+    }
+    let change = ScheduleChange::Retained { sequences, error, retry };
+    context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
+    Ok(!retry)
+}
+
+async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mut Report) -> Result<()> {
+    let record = state.repositories.get(&schedule.spec.repository);
+    let record = record.ok_or_else(|| Error::bug("a backup schedule has no repository"))?;
+    let open = repository::within(REPOSITORY, repository::open(context, record)).await?;
+    let listed = list(&open, schedule).await?;
+    let ids = choose(state, schedule, listed, report)?;
+    for id in ids {
+        check_unchanged(context, schedule).await?;
+        let expiring = backup::expire(context, record, &open, &id);
+        let result = repository::within_more(REPOSITORY, EXPIRE_TIMEOUT, expiring).await;
+        match result.context(|| format!("expire snapshot {id}")) {
+            Ok(()) => tracing::info!(schedule = %schedule.spec.name, snapshot = %id, "snapshot expired"),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) if error.kind().is_transient() => return Err(error),
+            Err(error) => report.add(&error),
+        }
+    }
+    // Even if nothing expired now: an earlier pass may have stopped before its prune.
+    let pruned = backup::prune(context, record, false).await?;
+    match pruned.problems.first() {
+        Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),
+        None => Ok(()),
+    }
+}
+
+async fn list(open: &Repository, schedule: &Schedule) -> Result<Vec<Listed>> {
+    let prefix = statement::label_part(&schedule.spec.name);
+    let mut labels = repository::within(REPOSITORY, open.labels()).await?;
+    labels.retain(|label| label.starts_with(&prefix));
+    let more = TIMEOUT_PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
+    repository::within_more(REPOSITORY, more, open.summaries(labels)).await
+}
+
+/// The expired snapshots of all pending databases. A problem with one database does not affect the others.
+fn choose(state: &State, schedule: &Schedule, listed: Vec<Listed>, report: &mut Report) -> Result<Vec<SnapshotId>> {
+    let policy = Options::parse(&schedule.spec.properties)?.policy;
+    let mut by_database = series(state, schedule, listed);
+    let mut ids = Vec::new();
+    for (database, success) in schedule.pending_retention() {
+        let candidates = by_database.remove(database).unwrap_or_default();
+        match expired(&candidates, success, &policy, timing::zone_of(schedule)) {
+            Ok(more) => ids.extend(more),
+            Err(error) => report.add(&error),
+        }
+    }
+    Ok(ids)
+}
+
+/// Stop deleting once an ALTER or DROP was acknowledged, even by a newer leader.
+async fn check_unchanged(context: &Context, schedule: &Schedule) -> Result<()> {
+    context.meta.barrier().await?;
+    let unchanged = context.meta.view(|state| {
+        state.schedules.get(&schedule.id).is_some_and(|current| current.spec.properties == schedule.spec.properties)
+    });
+    if unchanged { Ok(()) } else { Err(Error::conflict("the backup schedule changed during retention")) }
+}

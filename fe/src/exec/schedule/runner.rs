@@ -1,0 +1,127 @@
+//! The leader's loop for backup schedules. Each planned step is its own task, so a slow repository does not stall the loop.
+
+use super::retention;
+use crate::exec::backup;
+use crate::exec::context::Context;
+use coffer_fe_backup::schedule::planner::{Planner, Step, Task};
+use coffer_fe_backup::schedule::statement;
+use coffer_fe_meta::command::{Command, ScheduleChange};
+use coffer_fe_meta::error::{Error, ErrorKind, Result};
+use coffer_fe_meta::state::State;
+use coffer_stdx::shutdown::Shutdown;
+use coffer_stdx::time::now_ms;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Retention passes that run at a time. At most one per schedule waits, in arrival order.
+const MAX_RETENTION_PASSES: usize = 4;
+
+/// Run the schedules whenever this frontend leads, until `shutdown`.
+pub(crate) async fn run(context: Context, shutdown: Shutdown) {
+    let token = shutdown.token();
+    token.run_until_cancelled(supervise(context)).await;
+}
+
+async fn supervise(context: Context) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Some(term) = leading_term(&context) {
+            lead(&context, term).await;
+        }
+    }
+}
+
+fn leading_term(context: &Context) -> Option<u64> {
+    let leadership = *context.meta.leadership().borrow();
+    leadership.leading.then_some(leadership.term)
+}
+
+/// Returning aborts the tasks in progress.
+async fn lead(context: &Context, term: u64) {
+    let began = Instant::now();
+    let elapsed_ms = || began.elapsed().as_millis() as u64;
+    let passes = Arc::new(Semaphore::new(MAX_RETENTION_PASSES));
+    let mut planner = Planner::default();
+    let mut tasks: JoinSet<(Task, bool)> = JoinSet::new();
+    while leading_term(context) == Some(term) {
+        if let Some(state) = context.meta.view(|state| (!state.schedules.is_empty()).then(|| State::clone(state))) {
+            let planned_ms = now_ms();
+            for task in planner.plan(&state, planned_ms, elapsed_ms()) {
+                tasks.spawn(perform(context.clone(), task, planned_ms, Arc::clone(&passes)));
+            }
+        }
+        let mut ended = tokio::select! {
+            Some(first) = tasks.join_next() => Some(first),
+            () = tokio::time::sleep(POLL_INTERVAL) => None,
+        };
+        while let Some(result) = ended {
+            match result {
+                Ok((task, complete)) => planner.ended(task, complete, elapsed_ms()),
+                Err(error) => {
+                    tracing::error!(%error, "a backup schedule task panicked; planning starts again");
+                    return;
+                }
+            }
+            ended = tasks.try_join_next();
+        }
+    }
+}
+
+/// Returns the task and whether it is complete.
+async fn perform(context: Context, task: Task, planned_ms: u64, passes: Arc<Semaphore>) -> (Task, bool) {
+    let result = match &task.step {
+        Step::Advance { revision, fire } => {
+            let change = ScheduleChange::Advance { revision: *revision, fire: *fire };
+            propose(&context, &task, change, planned_ms).await.map(|()| true)
+        }
+        Step::Start { database, ticket } => start(&context, &task, database, *ticket, planned_ms).await,
+        Step::Retain { .. } => {
+            let _permit = passes.acquire().await;
+            retention::run(&context, task.schedule.clone()).await
+        }
+    };
+    if let Err(error) = &result {
+        tracing::debug!(?task, %error, "a backup schedule step was not recorded");
+    }
+    (task, result.unwrap_or(false))
+}
+
+/// Submit a queued run or record why that failed. Returns false if the run stays queued.
+async fn start(context: &Context, task: &Task, database: &str, ticket: u64, planned_ms: u64) -> Result<bool> {
+    let (error, retry) = match submit(context, task, database, ticket, planned_ms).await {
+        Ok(true) => return Ok(true),
+        Ok(false) => (None, false),
+        // Another job, statement or leader came first.
+        Err(error) if matches!(error.kind(), ErrorKind::Conflict | ErrorKind::NotLeader) => return Err(error),
+        Err(error) => {
+            let retry = !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Invalid | ErrorKind::NotSupported);
+            tracing::warn!(database, retry, %error, "cannot start a scheduled backup");
+            (Some(error.to_string()), retry)
+        }
+    };
+    let change = ScheduleChange::NotStarted { database: database.to_owned(), ticket, error, retry };
+    propose(context, task, change, now_ms()).await?;
+    Ok(!retry)
+}
+
+/// Returns false if there is nothing to back up.
+async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, planned_ms: u64) -> Result<bool> {
+    let nonce = uuid::Uuid::new_v4().as_fields().0;
+    let request = context.meta.view(|state| match state.schedules.get(&task.schedule) {
+        Some(schedule) => statement::backup(state, schedule, database, planned_ms, nonce),
+        None => Err(Error::conflict("the backup schedule was dropped")),
+    })?;
+    let Some(request) = request else { return Ok(false) };
+    let new = backup::prepare(context, None, &request).await?;
+    propose(context, task, ScheduleChange::Start { ticket, backup: Box::new(new) }, now_ms()).await?;
+    tracing::info!(database, label = %request.label.name, "scheduled backup started");
+    Ok(true)
+}
+
+async fn propose(context: &Context, task: &Task, change: ScheduleChange, now_ms: u64) -> Result<()> {
+    context.meta.propose(Command::Schedule { id: task.schedule.clone(), change, now_ms }).await?;
+    Ok(())
+}

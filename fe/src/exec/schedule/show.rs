@@ -1,0 +1,82 @@
+//! SHOW BACKUP SCHEDULES.
+
+use crate::exec::answer::RowSet;
+use coffer_fe_backup::schedule::{statement, timing};
+use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::state::State;
+use coffer_fe_schema::text;
+
+const COLUMNS: [&str; 13] = [
+    "Name",
+    "Database",
+    "Repository",
+    "Schedule",
+    "State",
+    "NextRun",
+    "LastSuccess",
+    "LastSnapshot",
+    "LastError",
+    "Activity",
+    "TimeZone",
+    "Properties",
+    "CreateTime",
+];
+/// Errors listed in one LastError cell.
+const MAX_SHOWN_ERRORS: usize = 5;
+
+pub(super) fn rows(state: &State) -> RowSet {
+    let mut set = RowSet::new(COLUMNS);
+    for schedule in state.schedules.values() {
+        let spec = &schedule.spec;
+        let successes = schedule.targets.values().filter_map(|target| target.success.as_ref());
+        let success = successes.max_by_key(|success| success.sequence);
+        let (status, next) = if schedule.paused { ("PAUSED", None) } else { ("ACTIVE", timing::next_slot(schedule)) };
+        set.push([
+            spec.name.clone(),
+            spec.database.as_deref().unwrap_or("*").to_owned(),
+            statement::repository_name(state, spec),
+            statement::timing_text(&spec.timing),
+            status.to_owned(),
+            text::time(next.unwrap_or(0)),
+            text::time(success.map_or(0, |success| success.finished_ms)),
+            success.map_or(text::NONE, |success| success.label.as_str()).to_owned(),
+            errors(schedule),
+            activity(state, schedule).to_owned(),
+            timing::zone_of(schedule).to_owned(),
+            statement::properties_text(&spec.properties),
+            text::time(schedule.created_ms),
+        ]);
+    }
+    set.rows.sort();
+    set
+}
+
+fn activity(state: &State, schedule: &Schedule) -> &'static str {
+    if schedule.targets.values().filter_map(|target| state.job(target.job?)).any(|job| job.is_active()) {
+        "RUNNING"
+    } else if schedule.targets.values().any(|target| target.ticket.is_some()) {
+        "WAITING"
+    } else if schedule.pending_retention().next().is_some() {
+        "EXPIRING"
+    } else {
+        "IDLE"
+    }
+}
+
+fn errors(schedule: &Schedule) -> String {
+    let mut lines = Vec::new();
+    if let Some(error) = &schedule.retention_error {
+        lines.push(format!("{}: retention: {}", text::time(error.at_ms), error.message));
+    }
+    for (database, target) in &schedule.targets {
+        if let Some(error) = &target.error {
+            lines.push(format!("{}: database '{database}': {}", text::time(error.at_ms), error.message));
+        }
+    }
+    let hidden = lines.len().saturating_sub(MAX_SHOWN_ERRORS);
+    if hidden > 0 {
+        lines.truncate(MAX_SHOWN_ERRORS);
+        lines.push(format!("and {hidden} more"));
+    }
+    if lines.is_empty() { text::NONE.to_owned() } else { lines.join("\n") }
+}
