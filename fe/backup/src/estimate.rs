@@ -3,10 +3,7 @@
 use crate::backup::UPLOAD_BATCH;
 use crate::bases::{Bases, Candidates};
 use coffer_fe_cluster::backends::{Backends, Replica};
-use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::job::BackupJob;
-use coffer_fe_meta::command::{Command, NewBackup};
-use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, PartitionId, TabletId};
 use coffer_proto::v1;
@@ -32,20 +29,16 @@ pub struct PartitionEstimate {
     pub reused_bytes: u64,
 }
 
-/// Plans `new` in `state`, which is a copy of the replicated state. The result is ordered by table name.
+/// Plans `job`, which exists only in a copy of the replicated state. The result is ordered by table name.
 pub async fn estimate(
-    mut state: State,
+    state: &State,
     backends: &Backends,
     repository: &Repository,
-    new: &NewBackup,
+    job: &BackupJob,
 ) -> Result<Vec<PartitionEstimate>> {
-    let command = Command::CreateBackup(new.clone());
-    feature_version::check(&state, &command)?;
-    apply(&mut state, &command).into_result()?;
-    let job = state.backups.values().next_back().ok_or_else(|| Error::bug("the planned backup has no record"))?;
     let mut bases = Bases::default();
     if job.incremental {
-        let candidates = Candidates::of(&state, job);
+        let candidates = Candidates::of(state, job);
         bases = candidates.index(repository, job, candidates.choose(repository, job).await?).await?;
     }
     let mut partitions = BTreeMap::new();
@@ -63,7 +56,7 @@ pub async fn estimate(
     }
     let mut calls = Vec::new();
     for (backend, tablets) in assign(job, backends)? {
-        calls.push(ask(&state, backends, job, &bases, backend, tablets));
+        calls.push(ask(state, backends, job, &bases, backend, tablets));
     }
     for tablet in try_join_all(calls).await?.into_iter().flatten() {
         if let Some(partition) = partitions.get_mut(&PartitionId(tablet.partition_id)) {

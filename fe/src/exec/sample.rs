@@ -112,6 +112,7 @@ pub(crate) fn backup(state: &mut State, label: &str) -> JobId {
         now_ms: 4_000,
         metadata_only: false,
         warnings: Vec::new(),
+        incremental: false,
     };
     JobId(created(apply(state, &Command::CreateBackup(new))))
 }

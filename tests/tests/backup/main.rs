@@ -2,6 +2,7 @@
 
 mod backup_statements;
 mod brokers;
+mod explain_and_as_of;
 mod full_storage;
 mod hdfs;
 mod job_company;
@@ -12,4 +13,5 @@ mod repository;
 mod rescue;
 mod restore_options;
 mod s3;
+mod schedules;
 mod shared_location;

@@ -17,7 +17,6 @@ use crate::exec::filter::like_exactly;
 use crate::exec::privilege::need_admin;
 use crate::exec::repository;
 use crate::exec::session::Session;
-use coffer_fe_backup::estimate::PartitionEstimate;
 use coffer_fe_backup::submit::backup::objects;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::{BackupJob, JobError};
@@ -31,7 +30,6 @@ use coffer_proto::ids::JobId;
 use coffer_repo::PackPrefix;
 use coffer_repo::layout::{check_label, timestamp_text};
 use coffer_stdx::time::now_ms;
-use std::time::Duration;
 
 pub use drop::drop_snapshot;
 pub(in crate::exec) use drop::{expire, prune};
@@ -41,8 +39,6 @@ pub(crate) use prune_report::{PRUNE_COLUMNS, prune_repository};
 
 /// What other systems call a backup that never leaves the backends.
 pub(in crate::exec) const KEEP_ON_LOCAL: &str = "__keep_on_local__";
-/// How long EXPLAIN BACKUP may read manifests and wait for backends.
-const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// BACKUP SNAPSHOT.
 pub async fn backup(context: &Context, session: &Session, statement: Backup) -> Result<Answer> {
@@ -113,16 +109,6 @@ pub(in crate::exec) async fn prepare(
         incremental: options.incremental,
         warnings,
     })
-}
-
-/// What a backup would upload and reuse.
-pub(in crate::exec) async fn estimate(context: &Context, new: &NewBackup) -> Result<Vec<PartitionEstimate>> {
-    let state = context.meta.view(State::clone);
-    let found = state.repositories.get(&new.repository);
-    let found = found.ok_or_else(|| Error::not_found(format!("Repository {} does not exist", new.repository)))?;
-    let open = repository::within("the repository", repository::open(context, found)).await?;
-    let planning = coffer_fe_backup::estimate::estimate(state, &context.backends, &open, new);
-    repository::within_more("a backend or the repository", ESTIMATE_TIMEOUT, planning).await
 }
 
 /// The job that is about to put a snapshot under this label. Two that begin at the same moment pass both; the one that is
