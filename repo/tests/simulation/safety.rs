@@ -1,0 +1,106 @@
+//! No interleaving loses a finished snapshot, and the simulation finds such a loss when the protection is removed.
+
+use crate::scheduler::{self, Step};
+use crate::world::{Event, Violation, World};
+use std::collections::BTreeMap;
+
+/// Fewer seeds, as in a replay, need not produce every event.
+const SEEDS_FOR_COVERAGE: u64 = 100;
+const EVENTS: [Event; 14] = [
+    Event::ReusedByHash,
+    Event::ReusedByRange,
+    Event::ReusedAcrossClusters,
+    Event::CommitRefused,
+    Event::CommitRepeated,
+    Event::LeaseExpired,
+    Event::Withdrawn,
+    Event::Restored,
+    Event::Held,
+    Event::Dropped,
+    Event::Expired,
+    Event::DropRefused,
+    Event::Pruned,
+    Event::Crashed,
+];
+
+struct Run {
+    seed: u64,
+    steps: Vec<Step>,
+    events: BTreeMap<Event, u64>,
+    violations: Vec<(Violation, String)>,
+}
+
+impl Run {
+    /// Simulates one seed on a store that lists the `hidden` folders as empty.
+    fn of(seed: u64, hidden: &'static [&'static str]) -> Run {
+        let world = World::new(seed);
+        world.observer.bucket().hidden = hidden;
+        let steps = scheduler::run(&world);
+        world.finish();
+        Run { seed, steps, events: world.events.into_inner(), violations: world.violations.into_inner() }
+    }
+
+    fn trace(&self) -> String {
+        self.steps.iter().map(Step::to_string).collect::<Vec<_>>().join("\n")
+    }
+
+    fn assert_safe(&self) {
+        let Run { seed, violations, .. } = self;
+        assert!(
+            violations.is_empty(),
+            "{}\n{violations:#?}\nReplay with COFFER_SIMULATION_SEEDS={seed}..{}",
+            self.trace(),
+            seed + 1
+        );
+    }
+}
+
+#[test]
+fn finished_snapshots_survive_any_interleaving() {
+    let (mut events, mut runs, mut requests) = (BTreeMap::<Event, u64>::new(), 0, 0);
+    for seed in coffer_stdx::testing::seeds(1_000) {
+        let run = Run::of(seed, &[]);
+        run.assert_safe();
+        runs += 1;
+        requests += run.steps.len();
+        for (event, count) in run.events {
+            *events.entry(event).or_default() += count;
+        }
+    }
+    println!("{runs} seeds, {requests} scheduled requests: {events:?}");
+    if runs >= SEEDS_FOR_COVERAGE {
+        for event in EVENTS {
+            assert!(events.get(&event).is_some_and(|count| *count > 0), "{event:?} never occurred");
+        }
+    }
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    for seed in 0..30 {
+        assert_eq!(Run::of(seed, &[]).trace(), Run::of(seed, &[]).trace(), "seed {seed}");
+    }
+}
+
+/// Describes the first loss of a snapshot. The same seed must be safe when nothing is hidden.
+fn first_loss(hidden: &'static [&'static str]) -> String {
+    for seed in 0..1_000 {
+        for (violation, detail) in Run::of(seed, hidden).violations {
+            if violation == Violation::SnapshotLost {
+                Run::of(seed, &[]).assert_safe();
+                return format!("seed {seed} loses snapshot {detail}");
+            }
+        }
+    }
+    panic!("no seed loses a snapshot with {hidden:?} hidden, so the simulation does not test that protection");
+}
+
+#[test]
+fn a_snapshot_is_lost_without_deletion_intents() {
+    println!("{}", first_loss(&["deleting"]));
+}
+
+#[test]
+fn a_snapshot_is_lost_without_deletion_intents_and_leases() {
+    println!("{}", first_loss(&["deleting", "leases"]));
+}
