@@ -76,7 +76,9 @@ impl<'de> Deserialize<'de> for Checksum {
 
 /// Lower-case hex.
 pub(crate) fn write_hex(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
-    bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    let (words, rest) = bytes.as_chunks();
+    words.iter().try_for_each(|word| write!(f, "{:016x}", u64::from_be_bytes(*word)))?;
+    rest.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
 }
 
 /// `N` bytes from exactly `2 N` lower-case hex digits: one spelling, so that names compare as text.

@@ -6,6 +6,7 @@ use crate::layout::{ObjectKind, PackPrefix, SnapshotId};
 use crate::objects::{concurrently, if_present};
 use crate::references::References;
 use crate::repository::Repository;
+use crate::snapshots::Folder;
 use crate::writer::check_complete;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -19,7 +20,7 @@ impl Repository {
     /// the backup be reported as finished. After a failure the info may exist: retry, or call [`Repository::withdraw`].
     pub async fn commit(&self, mut info: SnapshotInfo, origin: Origin, bases: &[SnapshotId]) -> Result<()> {
         let (id, own) = (info.id()?, info.pack_prefix.parse::<PackPrefix>()?);
-        check_complete(&info, &self.folder(id.label()).await?)?;
+        self.check_own_folder(&info).await?;
         let names = info.manifests.iter().map(|part| part.name.clone()).collect();
         let mut references = References::default();
         let parts = concurrently(names, |name| self.references_of(id.clone(), name).boxed()).await;
@@ -30,7 +31,7 @@ impl Repository {
             references.packs.iter().filter(|(pack, _)| pack.prefix() != own).map(|(_, usage)| usage.bytes).sum();
         // The first check keeps a broken snapshot from appearing. Only the second one is free of races.
         self.check_references(&info, &references).await?;
-        if !shared.is_empty() {
+        if !shared.is_empty() || origin.incremental || origin.schedule.is_some() {
             self.put_guard(&id).await?;
         }
         (info.totals, info.shared_prefixes) = (references.totals, Some(shared));
@@ -39,7 +40,19 @@ impl Repository {
             self.check_no_unannounced_drop(base).await?;
         }
         self.check_references(&info, &references).await?;
-        check_complete(&info, &self.folder(id.label()).await?)
+        self.check_own_folder(&info).await
+    }
+
+    /// A commit that is repeated after a fail-over must not bring back a snapshot that was dropped in between.
+    async fn check_own_folder(&self, info: &SnapshotInfo) -> Result<()> {
+        let (id, folder) = (info.id()?, self.folder(&info.label).await?);
+        if self.drop_markers(&id, &folder).await?.iter().any(|marker| marker.pack_prefixes.contains(&info.pack_prefix))
+        {
+            return Err(Error::conflict(format!(
+                "cannot commit snapshot {id}: it is being dropped. Run the backup again"
+            )));
+        }
+        check_complete(info, &folder)
     }
 
     async fn check_references(&self, info: &SnapshotInfo, references: &References) -> Result<()> {
@@ -62,16 +75,25 @@ impl Repository {
 
     /// Coffer 0.1.0 writes no intent. A drop that it began before the base was guarded shows only in its marker.
     async fn check_no_unannounced_drop(&self, base: &SnapshotId) -> Result<()> {
-        for object in self.objects_of(base).await? {
+        let markers = self.drop_markers(base, &self.folder(base.label()).await?).await?;
+        if markers.iter().all(|marker| marker.nonce.is_some()) {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "cannot commit the backup: an older Coffer is dropping its base, snapshot {base}. Run the backup again"
+        )))
+    }
+
+    async fn drop_markers(&self, id: &SnapshotId, folder: &Folder) -> Result<Vec<DropMarker>> {
+        let mut markers = Vec::new();
+        for (object, _) in folder {
             if object.kind == ObjectKind::Drop
-                && let Some((path, bytes)) = if_present(self.read_object(base.label(), &object, MAX_INFO_BYTES).await)?
-                && parse_json::<DropMarker>(&bytes, &path, FORMAT_VERSION)?.nonce.is_none()
+                && object.timestamp == id.timestamp()
+                && let Some((path, bytes)) = if_present(self.read_object(id.label(), object, MAX_INFO_BYTES).await)?
             {
-                return Err(Error::conflict(format!(
-                    "cannot commit the backup: an older Coffer is dropping its base, snapshot {base}. Run the backup again"
-                )));
+                markers.push(parse_json(&bytes, &path, FORMAT_VERSION)?);
             }
         }
-        Ok(())
+        Ok(markers)
     }
 }

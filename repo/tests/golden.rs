@@ -7,7 +7,11 @@
 
 mod sample;
 
-use coffer_repo::{DeleteRecord, PartitionMeta, Repository, SnapshotMeta, TableMeta, ViewMeta};
+use coffer_repo::{
+    DeleteRecord, Lease, ManifestWriter, Origin, PackPrefix, PartitionMeta, Remover, Repository, ScheduleTag,
+    SnapshotId, SnapshotMeta, TableMeta, ViewMeta,
+};
+use coffer_store::faulty::Faulty;
 use coffer_store::local::LocalStore;
 use coffer_store::memory::MemoryStore;
 use coffer_store::{LocalAccess, PutOptions, Store, from_bytes, read_all};
@@ -152,6 +156,72 @@ async fn version_3_is_still_read_and_written() {
     is_still_written(3).await;
 }
 
+fn golden_shared() -> PathBuf {
+    golden(1).with_file_name("shared")
+}
+
+fn snapshot(label: &str) -> SnapshotId {
+    SnapshotId::new(label, "2022-04-09-00-00-00").unwrap()
+}
+
+/// The sample under a lease, a held incremental snapshot of it, and a third one whose drop was interrupted.
+async fn write_shared(store: Arc<dyn Store>) {
+    write(1, store.clone()).await;
+    let repository = Repository::open(store.clone(), "golden").await.unwrap();
+    let base = repository.read_info(&sample::id()).await.unwrap();
+    let lease = Lease { holder: "job 7".to_owned(), duration_ms: 3_600_000, writes: None, reads: vec![sample::id()] };
+    repository.put_lease("restore-7", &lease).await.unwrap();
+    for id in [snapshot("held"), snapshot("dropped")] {
+        let job = PackPrefix::random();
+        let mut writer = ManifestWriter::for_job(Vec::new(), &id, 1, job).unwrap();
+        let mut reader = repository.manifest(&sample::id(), &base.manifests[0].name).await.unwrap();
+        while let Some(tablet) = reader.next().await.unwrap() {
+            writer.tablet(tablet).unwrap();
+        }
+        let (part, bytes) = writer.finish().unwrap();
+        repository.put_manifest(&id, &part.name, from_bytes(bytes), part.bytes).await.unwrap();
+        let mut info = base.clone();
+        (info.label, info.timestamp, info.pack_prefix) = (id.label().into(), id.timestamp().into(), job.to_string());
+        (info.manifests[0].name, info.manifests[0].bytes) = (part.name, part.bytes);
+        info.meta =
+            repository.write_meta(&id, &SnapshotMeta { pack_prefix: job.to_string(), ..sample::meta() }).await.unwrap();
+        let schedule = Some(ScheduleTag { id: "a1".to_owned(), name: "hourly".to_owned(), sequence: 5 });
+        repository.commit(info, Origin { repository_name: None, incremental: true, schedule }, &[]).await.unwrap();
+    }
+    repository.set_hold(&snapshot("held"), true).await.unwrap();
+    let dying = Faulty::new(store, |call| {
+        (call.operation == "delete" && call.path.contains("/packs")).then(|| coffer_stdx::Error::unavailable("killed"))
+    });
+    let dying = Repository::open(Arc::new(dying), "golden").await.unwrap();
+    dying.remove_snapshot(&snapshot("dropped"), CREATED_MS, &|| Ok(())).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn shared_packs_holds_leases_and_intents_are_still_read() {
+    let (kept, copy) = (store(golden_shared()), Arc::new(MemoryStore::new()));
+    for path in names(&*kept).await {
+        copy.put(&path, kept.get(&path, None).await.unwrap(), PutOptions::default()).await.unwrap();
+    }
+    let repository = Repository::open(copy.clone(), "golden").await.unwrap();
+    for (id, reason) in [(sample::id(), "in use by job 7"), (snapshot("held"), "on hold")] {
+        let refusal = repository.remove_snapshot(&id, CREATED_MS, &|| Ok(())).await.unwrap_err();
+        assert!(refusal.message().contains(reason), "{refusal}");
+    }
+    let summary = repository.summaries(vec!["held".to_owned()]).await.unwrap().remove(0).summary.unwrap();
+    assert_eq!((summary.incremental, summary.new_bytes, summary.reused_bytes), (true, 0, 61));
+    assert_eq!(summary.schedule.unwrap().sequence, 5);
+
+    let leftovers = async || {
+        names(&*copy).await.iter().filter(|path| path.contains("/deleting/") || path.contains("__ss_dropped")).count()
+    };
+    assert_eq!(leftovers().await, 5);
+    repository.release_lease("restore-7").await.unwrap();
+    repository.remove_snapshot(&sample::id(), CREATED_MS, &|| Ok(())).await.unwrap();
+    repository.prune(&Remover::default(), false).await.unwrap();
+    assert_eq!(leftovers().await, 0);
+    assert_eq!(repository.pack_entries(&sample::pack_id()).await.unwrap().len(), 4);
+}
+
 async fn names(store: &dyn Store) -> Vec<String> {
     store.list("").await.unwrap().map_ok(|object| object.path).try_collect().await.unwrap()
 }
@@ -159,6 +229,9 @@ async fn names(store: &dyn Store) -> Vec<String> {
 #[tokio::test]
 #[ignore = "writes the golden files"]
 async fn write_golden_files() {
+    if std::fs::create_dir(golden_shared()).is_ok() {
+        write_shared(store(golden_shared())).await;
+    }
     for version in [1, 2, 3] {
         // What is kept is never written over: remove it first.
         if !golden(version).exists() {

@@ -52,32 +52,39 @@ use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
 use progress::ProgressBoard;
 use scheduler::manifest_index::Contents;
-use scheduler::runner::Runner;
+use scheduler::runner::{LeaseAttempts, Runner};
 use std::sync::Arc;
 
 /// The handle that statements use; cloned freely.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
     board: ProgressBoard,
+    lease_attempts: LeaseAttempts,
 }
 
 /// Drive all jobs while this frontend leads; ends with `shutdown`.
 pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
-    let board = ProgressBoard::default();
+    let jobs = Jobs::default();
     let runner = Runner {
         meta,
         backends,
         config,
-        board: board.clone(),
+        board: jobs.board.clone(),
+        lease_attempts: jobs.lease_attempts.clone(),
         contents: Contents::default(),
         leasing: Arc::default(),
         clock: scheduler::clock::Clock::start(),
     };
     shutdown.spawn(scheduler::driver::supervise(runner, shutdown.clone()));
-    Jobs { board }
+    jobs
 }
 
 impl Jobs {
+    /// Waits briefly for a new job to take its lease, so that other clusters see a job once it is acknowledged.
+    pub async fn wait_for_lease(&self, job: JobId) {
+        self.lease_attempts.wait(job).await;
+    }
+
     /// How a job gets on; `None` when it does not run here.
     pub fn progress(&self, job: JobId) -> Option<JobProgress> {
         self.board.job(job)

@@ -129,10 +129,14 @@ impl Dirs {
         }
         self.prune(file);
         // The nearest directory that is left holds the change; others of a pruned chain went with it.
-        match file.ancestors().skip(1).find(|dir| dir.is_dir()) {
-            Some(dir) => fsx::sync_dir(dir),
-            None => Ok(()),
+        for dir in file.ancestors().skip(1) {
+            match fsx::sync_dir(dir) {
+                // Another process may prune it at any moment.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                synced => return synced,
+            }
         }
+        Ok(())
     }
 
     fn make(&self, durable: &mut HashSet<PathBuf>, dir: &Path) -> Result<()> {

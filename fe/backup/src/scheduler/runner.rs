@@ -28,6 +28,7 @@ use coffer_store::LocalAccess;
 use coffer_table::schema::RestoreSchema;
 use commit::within;
 use futures::future::join_all;
+pub(crate) use leasing::LeaseAttempts;
 use leasing::Leasing;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -43,6 +44,7 @@ pub(crate) struct Runner {
     pub(crate) contents: Contents,
     /// Belongs to one job.
     pub(crate) leasing: Arc<Leasing>,
+    pub(crate) lease_attempts: LeaseAttempts,
     pub(crate) clock: Clock,
 }
 

@@ -20,7 +20,7 @@ use crate::exec::session::Session;
 use coffer_fe_backup::submit::backup::objects;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::job::{BackupJob, JobError};
-use coffer_fe_meta::command::{Command, NewBackup};
+use coffer_fe_meta::command::{Command, NewBackup, Outcome};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::lookup::{JobKind, RunningJob, job_in_the_way};
@@ -44,7 +44,9 @@ pub(in crate::exec) const KEEP_ON_LOCAL: &str = "__keep_on_local__";
 pub async fn backup(context: &Context, session: &Session, statement: Backup) -> Result<Answer> {
     let new = prepare(context, session.database.as_deref(), &statement).await?;
     let warnings = new.warnings.clone();
-    context.meta.propose(Command::CreateBackup(new)).await?;
+    if let Outcome::Created(job) = context.meta.propose(Command::CreateBackup(new)).await? {
+        context.jobs.wait_for_lease(JobId(job)).await;
+    }
     Ok(accepted(warnings))
 }
 

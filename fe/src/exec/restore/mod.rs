@@ -76,6 +76,7 @@ async fn submit(context: &Context, request: Request<'_>) -> Result<Answer> {
     done.warnings.clone_from(&prepared.new.warnings);
     let created = context.meta.propose(Command::CreateRestore(prepared.new)).await?;
     if let Outcome::Created(job) = created {
+        context.jobs.wait_for_lease(JobId(job)).await;
         still_there(context, &prepared.repository, (snapshot.label(), snapshot.timestamp()), JobId(job)).await?;
     }
     Ok(Answer::Done(done))

@@ -11,15 +11,40 @@ use crate::lease;
 use coffer_proto::ids::{JobId, RepositoryId};
 use coffer_repo::SnapshotId;
 use coffer_stdx::Result;
+use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::{Mutex, OnceCell, watch};
 
 /// Renewals per lease duration.
 const RENEWALS: u32 = 6;
 /// Longest wait before a failed renewal is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// A job ends without releasing its lease if that takes longer. The lease then expires.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Jobs remembered in [`LeaseAttempts`].
+const MAX_ATTEMPTS: usize = 1_024;
+/// Longest wait of a statement for the first write of a lease, and of an ending job for the release.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The newest jobs that have tried to take their lease.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LeaseAttempts(watch::Sender<BTreeSet<JobId>>);
+
+impl LeaseAttempts {
+    fn record(&self, job: JobId) {
+        self.0.send_modify(|jobs| {
+            jobs.insert(job);
+            if jobs.len() > MAX_ATTEMPTS {
+                jobs.pop_first();
+            }
+        });
+    }
+
+    pub(crate) async fn wait(&self, job: JobId) {
+        let mut attempts = self.0.subscribe();
+        if tokio::time::timeout(LEASE_TIMEOUT, attempts.wait_for(|jobs| jobs.contains(&job))).await.is_err() {
+            tracing::info!(job = job.0, "the job is acknowledged before its lease is written");
+        }
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Leasing {
@@ -41,6 +66,7 @@ impl Runner {
             Ok(None) => within(self.write_lease(job, None)).await,
             leased => leased.map(drop),
         };
+        self.lease_attempts.record(job);
         loop {
             let mut pause = Duration::from_secs(self.config.repository_lease_s.get()) / RENEWALS;
             if let Err(error) = outcome {
@@ -73,6 +99,7 @@ impl Runner {
                 claimed.push(base);
             }
         }
+        self.lease_attempts.record(id);
         candidates.index(&repository, &job, claimed).await
     }
 
@@ -103,6 +130,7 @@ impl Runner {
 
     /// Releases the lease, which an earlier leader may have taken.
     pub(crate) async fn release_lease(&self, id: JobId) {
+        self.lease_attempts.record(id);
         let Some((repository, name)) = self.lease_location(id) else { return };
         let release = async {
             if std::mem::replace(&mut self.leasing.held.lock().await.released, true) {
@@ -110,7 +138,7 @@ impl Runner {
             }
             self.open((id, Key::Meta), repository).await?.release_lease(&name).await
         };
-        match tokio::time::timeout(RELEASE_TIMEOUT, release).await {
+        match tokio::time::timeout(LEASE_TIMEOUT, release).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(job = id.0, %error, "cannot release the job's lease; it will expire"),
             Err(_) => tracing::warn!(job = id.0, "releasing the job's lease timed out; it will expire"),
