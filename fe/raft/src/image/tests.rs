@@ -3,6 +3,9 @@
 use super::*;
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::cluster::{Access, User};
+use coffer_fe_meta::catalog::job::BackupState;
+use coffer_fe_meta::catalog::schedule::{ScheduleSpec, Selection, Timing};
+use coffer_fe_meta::command::ScheduleChange;
 use coffer_fe_meta::command::{Command, NewBackup, NewPartition, NewRepository, NewTable, Outcome};
 use coffer_proto::ids::{BackendId, RepositoryId, TableId};
 use coffer_stdx::ErrorKind;
@@ -78,7 +81,12 @@ fn sample() -> State {
     let table = TableId(created(&mut state, &Command::CreateTable(table(db, backend))));
     let begin = Command::BeginTransaction { label: "l".to_owned(), db, table, now_ms: 10, deadline_ms: 1_000 };
     created(&mut state, &begin);
-    let backup = NewBackup {
+    created(&mut state, &Command::CreateBackup(backup(db, repository)));
+    state
+}
+
+fn backup(db: DbId, repository: RepositoryId) -> NewBackup {
+    NewBackup {
         db,
         label: "s".to_owned(),
         repository,
@@ -90,9 +98,7 @@ fn sample() -> State {
         metadata_only: false,
         warnings: Vec::new(),
         incremental: false,
-    };
-    created(&mut state, &Command::CreateBackup(backup));
-    state
+    }
 }
 
 fn meta() -> SnapshotMeta {
@@ -181,6 +187,43 @@ fn images_of_rules_5_are_read() {
     assert_eq!((state.rules, state.databases), (5, sample_of_rules_5().databases));
 }
 
+/// The sample with what rules 6 add: a backup history, a schedule and its running incremental backup.
+fn sample_of_rules_6() -> State {
+    let mut state = State { rules: feature_version::INCREMENTAL, ..sample() };
+    let job = state.backups.values_mut().next().unwrap();
+    job.tables[0].partitions.values_mut().for_each(|partition| partition.visible_version = 7);
+    job.state = BackupState::UploadInfo { manifests: Vec::new(), meta: String::new() };
+    let (from, to, job) = (job.state.name().to_owned(), BackupState::Finished, job.clone());
+    apply(
+        &mut state,
+        &Command::AdvanceBackup { job: job.id, from, to, counts: None, now_ms: 200, passed_over: Vec::new() },
+    );
+    let spec = ScheduleSpec {
+        name: "hourly".to_owned(),
+        database: Some(job.db_name),
+        repository: job.repository,
+        selection: Selection::default(),
+        timing: Timing::Cron("0 * * * *".to_owned()),
+        properties: BTreeMap::from([("keep_last".to_owned(), "24".to_owned())]),
+    };
+    let backup =
+        Box::new(NewBackup { label: "hourly_1".to_owned(), incremental: true, ..backup(job.db, job.repository) });
+    for change in
+        [ScheduleChange::Create(Box::new(spec)), ScheduleChange::Run, ScheduleChange::Start { ticket: 1, backup }]
+    {
+        apply(&mut state, &Command::Schedule { id: "a1".to_owned(), change, now_ms: 300 }).into_result().unwrap();
+    }
+    assert_eq!((state.backup_history.len(), state.schedules.len(), state.backups.len()), (1, 1, 2));
+    state
+}
+
+#[test]
+fn images_of_rules_6_are_read() {
+    let ((_, state), sample) = (read_back(include_bytes!("../golden/image-rules-6.bin")).unwrap(), sample_of_rules_6());
+    assert_eq!((state.rules, state.backup_history), (6, sample.backup_history));
+    assert_eq!((state.schedules, state.backups), (sample.schedules, sample.backups));
+}
+
 #[test]
 fn builds_that_know_no_rules_refuse_a_state_that_follows_them() {
     let ruled = State { rules: feature_version::KNOWN, ..sample() };
@@ -228,6 +271,6 @@ fn a_section_that_was_taken_out_or_put_elsewhere_is_noticed() {
 #[ignore = "writes the golden file anew, for a new version of the format"]
 fn write_golden() {
     let mut bytes = Vec::new();
-    write(&mut bytes, &meta(), &sample_of_rules_5()).unwrap();
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-5.bin"), bytes).unwrap();
+    write(&mut bytes, &meta(), &sample_of_rules_6()).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-6.bin"), bytes).unwrap();
 }
