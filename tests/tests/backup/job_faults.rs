@@ -223,18 +223,25 @@ fn rowsets(cluster: &Cluster) -> BTreeSet<PathBuf> {
 async fn a_backend_killed_while_it_uploads_costs_nothing_though_what_it_had_is_merged_everywhere() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).config("be", "replaced_keep_s = 1").start().await?;
     let mut sql = loaded(&cluster, 2).await?;
-    let (before, pinned) = (fingerprint(&mut sql, "d.t").await?, rowsets(&cluster));
-    assert!(!pinned.is_empty());
     let limit =
         |bytes: u64| format!("ALTER REPOSITORY r SET PROPERTIES (\"max_upload_bytes_per_second\" = \"{bytes}\")");
     // Uploads begin, and would take hours.
     sql.run(&limit(8)).await?;
+    let load = async |load: u64| {
+        let rows = csv(load, 1_000 * load, 200);
+        StreamLoad::new(cluster.frontend(), "d", "t").header("label", &format!("l{load}")).must_succeed(rows).await
+    };
+    // This job's compaction boundary holds back a merge of eight rowsets until the first load after it is cancelled.
+    sql.run("BACKUP SNAPSHOT d.boundary TO r").await?;
+    for number in 1..=7 {
+        load(number).await?;
+    }
+    sql.run("CANCEL BACKUP FROM d").await?;
+    let (before, pinned) = (fingerprint(&mut sql, "d.t").await?, rowsets(&cluster));
+    assert!(!pinned.is_empty());
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     until(&cluster, "SHOW BACKUP FROM d", "it uploads", |row| row.get("State") == "UPLOADING").await?;
-    for load in 1..=10 {
-        let rows = csv(load, 1_000 * load, 30);
-        StreamLoad::new(cluster.frontend(), "d", "t").header("label", &format!("l{load}")).must_succeed(rows).await?;
-    }
+    load(8).await?;
     eventually("no replica has the files of the backup any more", LIMIT, || async {
         let left = rowsets(&cluster);
         let left: Vec<&PathBuf> = left.intersection(&pinned).collect();

@@ -418,14 +418,14 @@ async fn ten_thousand_labels_are_shown_and_hold_up_no_backup() -> Outcome {
         assert!(more < SHOW_KIB, "{}: {more} KiB more", node.name);
     }
 
-    // A backup looks at the folder of its own label and at no other.
+    // A backup lists its own label and the deletion intents, and no other label.
     let log = || std::fs::read_to_string(&cluster.node("broker-1").log);
     let so_far = log()?.len();
     let among_many = backup(&mut sql, "last").await?;
     println!("backup: {alone:.1?} alone, {among_many:.1?} among {LABELS}");
     let log = log()?;
     let lists: Vec<&str> = log[so_far..].lines().filter(|line| line.contains("operation=\"list\"")).collect();
-    assert!(!lists.is_empty() && lists.iter().all(|line| line.contains("/__ss_last")), "{lists:#?}");
+    assert!(!lists.is_empty() && lists.iter().all(|line| line.contains("/__ss_last") || line.contains("/deleting")), "{lists:#?}");
 
     // They are what they look like.
     let timestamp = sql.timestamp("r", "label_05000").await?;
