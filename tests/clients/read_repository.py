@@ -114,7 +114,7 @@ def read_meta(folder, name, size):
 
 # The fields of the protobuf messages in the order of their numbers, which start at 1. A star is for `repeated`.
 MESSAGES = {
-    "Record": "head:Head tablet:Tablet end:End",
+    "Record": "head:Head tablet:Tablet end:End pack_prefix:string",
     "Head": "label:string timestamp:string part:int",
     "Tablet": "tablet_id:int table_id:int partition_id:int version:int rows:int rowsets:Rowset* deletes:Delete*",
     "Delete": "version:int predicate:string",
@@ -184,6 +184,7 @@ def read_manifest(folder, info, entry):
         head, tablets, end = records[0].head, [record.tablet for record in records[1:-1]], records[-1].end
         expect((head.label, head.timestamp) == (info["label"], info["timestamp"]), "its head is of another snapshot")
         expect(str(head.part) == name.split(".")[1], "its head is of another part")
+        expect(records[0].pack_prefix in ("", info["pack_prefix"]), "was written by another job")
         expect(vars(end) == sums(tablets) and len(tablets) == entry["tablets"], "its sums are wrong")
     return tablets
 
@@ -433,6 +434,17 @@ def read_table(root, table, tablets, target, problems):
     print(f"table {table['name']}: {'whole' if whole else 'INCOMPLETE'}{f', {written} rows written' if target else ''}")
 
 
+def check_reuse(info, packs):
+    """Compares what the info says about other jobs' packs with the manifests. Both fields are optional."""
+    shared = [pack for pack in packs if pack[:16] != info["pack_prefix"]]
+    prefixes = sorted({pack[:16] for pack in shared})
+    reused = sum(file.length for pack in shared for file in packs[pack])
+    expect(sorted(info.get("shared_prefixes", prefixes)) == prefixes,
+           f"`shared_prefixes` differs from the manifests, which name {prefixes}")
+    expect(info.get("reused_bytes", reused) == reused,
+           f"`reused_bytes` differs from the manifests, which reuse {reused} bytes")
+
+
 def read_snapshot(root, path, target, problems):
     info = read_info(path)
     tables = read_meta(path.parent, info["meta"]["name"], info["meta"]["bytes"])["tables"]
@@ -442,6 +454,9 @@ def read_snapshot(root, path, target, problems):
             tablets.update((tablet.tablet_id, tablet) for tablet in read_manifest(path.parent, info, entry))
     for file in files_of(tablets.values()):
         packs.setdefault(file.pack.hex(), []).append(file)
+    if not problems:  # The comparison needs every manifest part.
+        with going_on(problems), reading(path.name):
+            check_reuse(info, packs)
 
     if info["content"] == "METADATA_ONLY":
         print("the snapshot has only metadata, no rows")
