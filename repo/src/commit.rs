@@ -52,7 +52,7 @@ impl Repository {
                 "cannot commit snapshot {id}: it is being dropped. Run the backup again"
             )));
         }
-        check_complete(info, &folder)
+        check_complete(info, &folder).map_err(|error| Error::new(error.kind(), format!("{error}. {ADVICE}")))
     }
 
     async fn check_references(&self, info: &SnapshotInfo, references: &References) -> Result<()> {

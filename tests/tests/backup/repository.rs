@@ -425,7 +425,10 @@ async fn ten_thousand_labels_are_shown_and_hold_up_no_backup() -> Outcome {
     println!("backup: {alone:.1?} alone, {among_many:.1?} among {LABELS}");
     let log = log()?;
     let lists: Vec<&str> = log[so_far..].lines().filter(|line| line.contains("operation=\"list\"")).collect();
-    assert!(!lists.is_empty() && lists.iter().all(|line| line.contains("/__ss_last") || line.contains("/deleting")), "{lists:#?}");
+    assert!(
+        !lists.is_empty() && lists.iter().all(|line| line.contains("/__ss_last") || line.contains("/deleting")),
+        "{lists:#?}"
+    );
 
     // They are what they look like.
     let timestamp = sql.timestamp("r", "label_05000").await?;

@@ -79,7 +79,7 @@ const HISTORY: [&str; 16] = [
 ];
 
 /// A Python that has what the program needs; `None`, loudly, where there is none.
-async fn python(test: &str) -> anyhow::Result<Option<String>> {
+pub(crate) async fn python(test: &str) -> anyhow::Result<Option<String>> {
     let python = coffer_stdx::testing::python();
     let asked = Command::new(&python).args(["-c", "import blake3, pyarrow"]).output().await;
     if asked.is_ok_and(|output| output.status.success()) {
