@@ -79,6 +79,16 @@ impl Row {
         cell.and_then(|(_, value)| value.as_deref()).unwrap_or("")
     }
 
+    /// The integer in a column; an error if the column is missing or holds anything else.
+    pub(crate) fn number(&self, column: &str) -> Result<u64> {
+        let text = self.get(column);
+        text.parse().map_err(|_| {
+            Error::not_supported(format!(
+                "expected a number in column {column}, got '{text}'; use the same release for cofferctl and the cluster"
+            ))
+        })
+    }
+
     /// Names and values in order.
     pub(crate) fn cells(&self) -> &[(String, Option<String>)] {
         &self.cells

@@ -1,4 +1,4 @@
-//! The tour: two tables with real data, backed up, dropped, restored, and compared row by row and column by column.
+//! The tour: two tables with real data, backed up in full and incrementally, dropped, restored and compared by column.
 //!
 //! Nothing here is special: every step is a statement or an HTTP request that a user could send, and is printed. The
 //! tour can be repeated; each run takes a new label and starts from new tables.
@@ -11,12 +11,14 @@ pub(crate) mod tables;
 use crate::cli::TourArgs;
 use crate::cluster::state::{Home, Role};
 use crate::screen;
-use crate::sql::{Login, Session};
+use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, Result};
 use job::Ended;
 use load::{Loader, Part};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use tables::Table;
+
+const REPOSITORY: &str = "tour_repo";
 
 /// Where the tour takes place.
 #[derive(Debug)]
@@ -81,19 +83,28 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
     create_tables(&mut session, &place, args.buckets, alive.min(2)).await?;
 
     progress::chapter(&format!("load TPC-H scale factor {}", args.scale));
-    let rows = load_tables(&place, args.scale, &label).await?;
+    let mut rows = load_tables(&place, args.scale, &label).await?;
+
+    progress::chapter("full backup");
+    ensure_repository(&mut session, &place, REPOSITORY).await?;
+    backup(&mut session, &place, &label, "full").await?;
+
+    progress::chapter("load 1% more");
+    let label = format!("{label}_incremental");
+    rows += load_more(&place, args.scale, &label).await?;
     let before = fingerprints(&mut session, &place.database).await?;
 
-    progress::chapter("backup");
-    let timestamp = backup(&mut session, &place, &label).await?;
+    progress::chapter("incremental backup");
+    let saved = savings(&backup(&mut session, &place, &label, "incremental").await?)?;
+    screen::line(&saved);
 
     progress::chapter("lose the tables");
     for table in Table::ALL {
         say_and_run(&mut session, &format!("DROP TABLE {}.{}", place.database, table.name())).await?;
     }
 
-    progress::chapter("restore");
-    restore(&mut session, &place, &label, &timestamp).await?;
+    progress::chapter("restore the incremental backup");
+    restore(&mut session, &place, &label).await?;
 
     progress::chapter("compare");
     let after = fingerprints(&mut session, &place.database).await?;
@@ -142,20 +153,46 @@ pub(crate) async fn load_tables(place: &Place, scale: f64, label: &str) -> Resul
     Ok(all)
 }
 
-/// Back both tables up; returns the snapshot's timestamp.
-async fn backup(session: &mut Session, place: &Place, label: &str) -> Result<String> {
-    let repository = ensure_repository(session, place, "tour_repo").await?;
+/// Load the last of 101 parts of a data set that is 1% larger; returns the number of rows.
+async fn load_more(place: &Place, scale: f64, label: &str) -> Result<u64> {
+    let loader = place.loader()?;
+    let mut all = 0;
+    for table in Table::ALL {
+        let label = format!("{label}_{}", table.name());
+        let bar = progress::of_bytes(table.name(), table.text_bytes(scale) / 100);
+        let rows = loader.load(Part { table, scale: scale * 1.01, part: 101, parts: 101, label: &label }, &bar).await?;
+        bar.finish_and_clear();
+        screen::line(&format!("loaded {}: {rows} more rows", table.name()));
+        all += rows;
+    }
+    Ok(all)
+}
+
+/// What an incremental backup saved, from its row of SHOW SNAPSHOT.
+fn savings(snapshot: &Row) -> Result<String> {
+    let (new, reused) = (snapshot.number("NewBytes")? as f64, snapshot.number("ReusedBytes")? as f64);
+    Ok(format!(
+        "\nSAVED {:.1}%: the incremental backup uploaded {:.2} MB and reused {:.2} MB",
+        100.0 * reused / (new + reused).max(1.0),
+        new / 1e6,
+        reused / 1e6
+    ))
+}
+
+/// Take a backup of type `kind` of both tables; returns its row of SHOW SNAPSHOT.
+async fn backup(session: &mut Session, place: &Place, label: &str, kind: &str) -> Result<Row> {
     let database = &place.database;
-    let names: Vec<&str> = Table::ALL.iter().map(|table| table.name()).collect();
-    say_and_run(session, &format!("BACKUP SNAPSHOT {database}.{label} TO {repository} ON ({})", names.join(", ")))
-        .await?;
+    let tables = Table::ALL.map(Table::name).join(", ");
+    let statement =
+        format!("BACKUP SNAPSHOT {database}.{label} TO {REPOSITORY} ON ({tables}) PROPERTIES (\"type\" = \"{kind}\")");
+    say_and_run(session, &statement).await?;
     let show = format!("SHOW BACKUP FROM {database} WHERE SnapshotName = \"{label}\"");
     show_job(&show, &job::follow(session, &show, "backup").await?);
-    let show = format!("SHOW SNAPSHOT ON {repository} WHERE SNAPSHOT = \"{label}\"");
+    let show = format!("SHOW SNAPSHOT ON {REPOSITORY} WHERE SNAPSHOT = \"{label}\"");
     let rows = session.query(&show).await?;
     let row = rows.first().ok_or_else(|| Error::not_found(format!("{show}: no snapshot")))?;
     screen::line(&format!("{show}\n{}", row.vertical(1)));
-    Ok(row.get("Timestamp").to_owned())
+    Ok(row.clone())
 }
 
 /// Make the repository, or take it as it is when it lies at the same location; returns its name.
@@ -171,11 +208,15 @@ pub(crate) async fn ensure_repository<'a>(session: &mut Session, place: &Place, 
     let Place { broker, location, properties, .. } = place;
     let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION \"{location}\"");
     screen::line(&create);
+    session.query(&format!("{create}{}", properties_clause(properties))).await?;
+    Ok(name)
+}
+
+/// A PROPERTIES clause with a leading space, or nothing. It may contain secrets.
+pub(crate) fn properties_clause(properties: &[(String, String)]) -> String {
     let pairs: Vec<String> =
         properties.iter().map(|(key, value)| format!("\"{}\" = \"{}\"", quoted(key), quoted(value))).collect();
-    let tail = if pairs.is_empty() { String::new() } else { format!(" PROPERTIES ({})", pairs.join(", ")) };
-    session.query(&format!("{create}{tail}")).await?;
-    Ok(name)
+    if pairs.is_empty() { String::new() } else { format!(" PROPERTIES ({})", pairs.join(", ")) }
 }
 
 /// For a string between double quotes.
@@ -183,12 +224,9 @@ pub(crate) fn quoted(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"")
 }
 
-async fn restore(session: &mut Session, place: &Place, label: &str, timestamp: &str) -> Result<()> {
+async fn restore(session: &mut Session, place: &Place, label: &str) -> Result<()> {
     let database = &place.database;
-    let statement = format!(
-        "RESTORE SNAPSHOT {database}.{label} FROM tour_repo PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")"
-    );
-    say_and_run(session, &statement).await?;
+    say_and_run(session, &format!("RESTORE SNAPSHOT {database}.{label} FROM {REPOSITORY}")).await?;
     let show = format!("SHOW RESTORE FROM {database} WHERE LABEL = \"{label}\"");
     show_job(&show, &job::follow(session, &show, "restore").await?);
     Ok(())
@@ -274,6 +312,13 @@ mod tests {
             conclude(&fingerprint("2", "9"), &fingerprint("2", "8"), 2, now).unwrap_err().message().contains("t.c")
         );
         assert!(conclude(&fingerprint("2", "9"), &fingerprint("2", "9"), 3, now).is_err());
+    }
+
+    #[test]
+    fn savings_are_the_reused_share() {
+        let text = savings(&Row::of(&[("NewBytes", "500000"), ("ReusedBytes", "9500000")])).unwrap();
+        assert_eq!(text.trim(), "SAVED 95.0%: the incremental backup uploaded 0.50 MB and reused 9.50 MB");
+        assert!(savings(&Row::of(&[("NewBytes", "1")])).unwrap_err().message().contains("ReusedBytes"));
     }
 
     #[test]
