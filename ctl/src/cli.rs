@@ -1,9 +1,11 @@
 //! The command line: every command, every option, every default.
 
 mod examples;
+mod incremental;
 mod operate;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+pub(crate) use incremental::{IncrementalArgs, Scenario};
 pub(crate) use operate::{CompletionArgs, DoctorArgs, MigrateArgs};
 use std::path::PathBuf;
 
@@ -21,7 +23,7 @@ pub(crate) enum Command {
     /// A local cluster: frontend, backends and brokers on this machine's loopback.
     #[command(subcommand, after_help = examples::CLUSTER)]
     Cluster(ClusterCommand),
-    /// Load TPC-H data, back it up, drop it, restore it, and compare every column.
+    /// Load TPC-H data, take a full and an incremental backup, drop the data, restore it, and compare every column.
     Tour(TourArgs),
     /// Measure backup and restore beside `cp -r` of the same files, on a cluster of its own.
     Bench(BenchArgs),
@@ -262,6 +264,8 @@ pub(crate) enum BenchCommand {
     Store(StoreBenchArgs),
     /// Backups and restores of many small and of few big tablets, beside other tools with the same files.
     Backup(BackupBenchArgs),
+    /// Size, time, requests and memory of incremental backups, compared with full backups and restic.
+    Incremental(IncrementalArgs),
 }
 
 /// `bench backup`.

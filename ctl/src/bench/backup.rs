@@ -7,11 +7,11 @@
 
 mod big;
 mod report;
-mod rows;
 mod small;
 mod stage;
 mod tree;
 
+use crate::bench::common;
 use crate::bench::store::peers;
 use crate::cli::{BackupBenchArgs, UpArgs};
 use crate::cluster;
@@ -19,33 +19,28 @@ use crate::cluster::state::{Home, Role, State};
 use crate::interrupt;
 use crate::sql::{Login, Session};
 use crate::tour::load::Loader;
-use coffer_proto::v1::StorageSpec;
 use coffer_stdx::Result;
-use coffer_store::{LocalAccess, Store};
+use coffer_store::Store;
 use report::Report;
 use stage::{DATABASE, Stage};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-
-const UP_TIMEOUT_S: u64 = 120;
 
 /// Run the measurements and print them.
 pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
     let place = peers::Place { location: &args.location, properties: &args.properties, peers_dir: &args.peers_dir };
     // What is missing is said before anything is made.
     let peers = peers::find(&args.peers, &place)?;
-    let local = args.location.strip_prefix("file://").map(PathBuf::from);
     let up = UpArgs {
         dir: args.dir.clone(),
         frontends: 1,
         backends: args.backends,
         brokers: u16::from(!args.direct),
         port_base: args.port_base,
-        repos: local.iter().cloned().collect(),
-        timeout: UP_TIMEOUT_S,
+        repos: common::local_roots(&args.location),
+        timeout: common::UP_TIMEOUT_S,
     };
-    let root = open(args, local)?;
+    let root = common::open_store(&args.location, &args.properties)?;
     // Without merges of files, so that all carry the same ones.
     let (home, state) = cluster::create(&up, true).await?;
     let run = format!("bench-backup-{}", std::process::id());
@@ -83,10 +78,4 @@ async fn measure(
         big::measure(&mut stage).await?;
     }
     Ok(stage.report)
-}
-
-fn open(args: &BackupBenchArgs, local: Option<PathBuf>) -> Result<Arc<dyn Store>> {
-    let properties = args.properties.iter().cloned().collect();
-    let spec = StorageSpec { location: args.location.clone(), properties, ..StorageSpec::default() };
-    coffer_store::open(&spec, &LocalAccess { roots: local.into_iter().collect(), ..LocalAccess::default() })
 }

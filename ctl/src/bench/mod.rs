@@ -6,12 +6,15 @@
 
 mod backup;
 mod catalog;
+mod common;
 mod ddl;
 mod failover;
 mod files;
 mod fsync;
+mod incremental;
 mod load;
 mod metrics;
+mod rows;
 mod sink;
 mod store;
 mod tablets;
@@ -54,6 +57,7 @@ pub(crate) async fn run(args: &BenchArgs) -> Result<()> {
         Some(BenchCommand::Tablets(tablets)) => return tablets::run(tablets).await,
         Some(BenchCommand::Failover(failover)) => return failover::run(failover).await,
         Some(BenchCommand::Backup(args)) => return backup::run(args).await,
+        Some(BenchCommand::Incremental(args)) => return incremental::run(args).await,
         None => {}
     }
     let up = UpArgs {

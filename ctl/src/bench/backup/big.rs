@@ -1,8 +1,8 @@
 //! TPC-H in few big tablets: BACKUP and RESTORE beside what other tools need for the same files.
 
-use super::report::Wanted;
 use super::stage::{DATABASE, Stage};
 use super::tree::Tree;
+use crate::bench::common::{self, Wanted};
 use crate::bench::median;
 use crate::screen;
 use crate::tour::load::Part;
@@ -66,7 +66,7 @@ async fn load(stage: &mut Stage<'_>) -> Result<Tree> {
         stage.loader.load(Part { table, scale, part, parts, label: &label }, &bar).await?;
     }
     bar.finish_and_clear();
-    stage.memory_is_given_back().await;
+    common::wait_for_stable_memory(stage.state).await;
     let (data, dir) = (stage.data(), stage.dir("big"));
     let tree = Tree::link(&mut stage.session, &format!("{DATABASE}.{}", table.name()), &data, &dir).await?;
     screen::line(&format!(

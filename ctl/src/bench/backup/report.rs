@@ -1,35 +1,9 @@
 //! What was measured, as tables: times, the ratios that count, peaks of memory.
 
+use crate::bench::common::{Wanted, memory_limit};
 use crate::bench::{mebibytes, median, seconds};
 use crate::screen;
 use std::time::Duration;
-
-/// What a process may use at most during a job, whatever its size, and for each blob of the job.
-const MEMORY_BYTES: u64 = 256 << 20;
-const MEMORY_PER_BLOB: u64 = 64;
-
-/// The bound of a ratio.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Wanted {
-    AtMost(f64),
-    AtLeast(f64),
-}
-
-impl Wanted {
-    fn holds(self, ratio: f64) -> bool {
-        match self {
-            Wanted::AtMost(bound) => ratio <= bound,
-            Wanted::AtLeast(bound) => ratio >= bound,
-        }
-    }
-
-    fn shown(self) -> String {
-        match self {
-            Wanted::AtMost(bound) => format!("at most {bound}"),
-            Wanted::AtLeast(bound) => format!("at least {bound}"),
-        }
-    }
-}
 
 /// Everything that is printed at the end.
 #[derive(Debug, Default)]
@@ -69,7 +43,7 @@ impl Report {
 
     /// The most memory a process had during a job of so many blobs.
     pub(super) fn memory(&mut self, process: &str, during: &str, peak: u64, blobs: u64) {
-        let limit = MEMORY_BYTES + blobs * MEMORY_PER_BLOB;
+        let limit = memory_limit(blobs);
         let verdict = if peak <= limit { "ok" } else { "MISSED" };
         let cells = [process, during, &mebibytes(peak), &format!("at most {}", mebibytes(limit)), verdict];
         self.memory.push(cells.map(str::to_owned).to_vec());

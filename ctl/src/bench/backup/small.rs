@@ -1,11 +1,11 @@
 //! Many tablets of three small files each: BACKUP beside that of the same bytes in ten tablets and beside rclone with the
 //! same files; RESTORE beside rclone's copy back. Then hard links of many files beside `cp -al`.
 
-use super::report::Wanted;
-use super::rows::{self, ROWS_PER_TABLET, Rows};
-use super::stage::{DATABASE, Stage, run, settle};
+use super::stage::{DATABASE, Stage};
 use super::tree::Tree;
+use crate::bench::common::{Wanted, run, settle};
 use crate::bench::median;
+use crate::bench::rows::{self, ROWS_PER_TABLET, Rows};
 use crate::screen;
 use crate::tour::progress;
 use coffer_stdx::error::Context;

@@ -2,6 +2,7 @@
 
 use super::report::Report;
 use super::tree::Tree;
+use crate::bench::common::{self, settle};
 use crate::bench::forget_peaks;
 use crate::bench::store::peers::{Peer, Way};
 use crate::cli::BackupBenchArgs;
@@ -14,18 +15,9 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_store::{PutOptions, Store, from_bytes};
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::process::Command;
 
-/// How often a job is looked at.
-const POLL: Duration = Duration::from_millis(20);
-/// How often the memory of processes is looked at after a load, at most, and how far apart.
-const LOOKS_AT_MEMORY: u32 = 15;
-const LOOK_AT_MEMORY_EVERY: Duration = Duration::from_secs(2);
-/// Less than this between two looks, bytes, and no more is given back.
-const GIVEN_BACK_BYTES: u64 = 8 << 20;
 /// The database.
 pub(super) const DATABASE: &str = "bench";
 /// The repository.
@@ -67,12 +59,7 @@ impl Stage<'_> {
             (true, Some("hdfs")) => "HDFS".to_owned(),
             (true, _) => "LOCAL".to_owned(),
         };
-        let pairs: Vec<String> = args
-            .properties
-            .iter()
-            .map(|(key, value)| format!("\"{}\" = \"{}\"", tour::quoted(key), tour::quoted(value)))
-            .collect();
-        let tail = if pairs.is_empty() { String::new() } else { format!(" PROPERTIES ({})", pairs.join(", ")) };
+        let tail = tour::properties_clause(&args.properties);
         self.session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
         let create = format!("CREATE REPOSITORY {REPOSITORY} WITH {way} ON LOCATION \"{location}\"{tail}");
         self.session.query(&create).await.map(|_| ())
@@ -142,37 +129,8 @@ impl Stage<'_> {
         let limit = Duration::from_secs(self.args.limit);
         let begun = Instant::now();
         tour::say_and_run(&mut self.session, statement).await?;
-        loop {
-            let row = self.session.query_now(show).await?.pop();
-            let row = row.ok_or_else(|| Error::not_found(format!("{show}: no job")))?;
-            let state = row.get("State");
-            if ends.contains(&state) {
-                return Ok(begun.elapsed());
-            }
-            if state == "CANCELLED" {
-                return Err(Error::cancelled(format!("{statement}: {}", row.get("Status"))));
-            }
-            if begun.elapsed() > limit {
-                let text = format!("{statement}: {state} after {} s: {}", limit.as_secs(), row.get("TaskErrMsg"));
-                return Err(Error::timeout(text));
-            }
-            tokio::time::sleep(POLL).await;
-        }
-    }
-
-    /// Wait until processes no longer give back what a load took, so that less of it counts as a job's.
-    pub(super) async fn memory_is_given_back(&self) {
-        let all = || self.state.processes.iter().filter_map(|node| node.process);
-        let sum = || all().map(|process| process.memory("VmRSS")).sum::<u64>();
-        let mut before = u64::MAX;
-        for _ in 0..LOOKS_AT_MEMORY {
-            let now = sum();
-            if now.saturating_add(GIVEN_BACK_BYTES) > before {
-                return;
-            }
-            before = now;
-            tokio::time::sleep(LOOK_AT_MEMORY_EVERY).await;
-        }
+        common::wait_for_job(&mut self.session, show, ends, limit).await?;
+        Ok(begun.elapsed())
     }
 
     fn peaks(&mut self, during: &str, blobs: u64) {
@@ -237,16 +195,4 @@ impl Stage<'_> {
     pub(super) fn peer_limit(&self) -> Duration {
         Duration::from_secs(self.args.peer_limit)
     }
-}
-
-/// What was written before is on disk before the next one begins.
-pub(super) async fn settle() -> Result<()> {
-    run("sync", &[]).await
-}
-
-/// Run a program of the system.
-pub(super) async fn run(program: &str, arguments: &[&std::path::Path]) -> Result<()> {
-    let status = Command::new(program).args(arguments).stdin(Stdio::null()).status().await;
-    let status = status.context(|| format!("run {program}"))?;
-    if status.success() { Ok(()) } else { Err(Error::unavailable(format!("{program} ended with {status}"))) }
 }

@@ -1,6 +1,7 @@
 //! Other programs that carry files to the same storage: how each is called.
 
 mod hdfs;
+mod local;
 mod s3;
 
 use super::data::Load;
@@ -66,6 +67,7 @@ pub(crate) fn find(names: &[String], args: &Place<'_>) -> Result<Vec<Peer>> {
         .filter(|name| !name.is_empty())
         .map(|name| match scheme {
             "s3" => s3::peer(name, args),
+            "file" if name == "restic" => local::restic(args),
             "hdfs" => hdfs::peer(name, args),
             _ => Err(Error::not_supported(format!("no peer is known for the location '{}'", args.location))),
         })
@@ -124,10 +126,20 @@ impl Peer {
 
     async fn run(&self, arguments: Arguments, way: Way, local: &Path, (folder, streams): (&str, usize)) -> Result<()> {
         let local = std::path::absolute(local).context(|| local.display().to_string())?;
-        let call = Call { way, local: &local, remote: format!("{}/{folder}", self.location), streams };
+        let call = Call { way, local: &local, remote: self.remote(folder), streams };
+        self.execute(arguments(&call), &local).await
+    }
+
+    /// The address of `folder` in this program's syntax.
+    pub(crate) fn remote(&self, folder: &str) -> String {
+        format!("{}/{folder}", self.location)
+    }
+
+    /// Run the program in the directory `local`, with the storage's credentials in its environment.
+    pub(crate) async fn execute(&self, arguments: Vec<String>, local: &Path) -> Result<()> {
         let mut command = Command::new(&self.program);
         // Those that keep paths as they are given see short ones.
-        command.args(arguments(&call)).envs(self.environment.iter().cloned()).current_dir(&local);
+        command.args(arguments).envs(self.environment.iter().cloned()).current_dir(local);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
         let output = command.output().await.context(|| format!("run {}", self.program.display()))?;
         if output.status.success() {

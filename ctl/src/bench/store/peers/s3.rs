@@ -60,11 +60,11 @@ fn awscli(call: &Call<'_>) -> Vec<String> {
     ["s3", "cp", "--recursive", "--only-show-errors"].into_iter().map(str::to_owned).chain(paths).collect()
 }
 
-fn restic_init(call: &Call<'_>) -> Vec<String> {
+pub(super) fn restic_init(call: &Call<'_>) -> Vec<String> {
     ["-r", &call.remote, "--no-cache", "init", "--repository-version", "2"].map(str::to_owned).to_vec()
 }
 
-fn restic(call: &Call<'_>) -> Vec<String> {
+pub(super) fn restic(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display().to_string();
     let what: &[&str] = match call.way {
         Way::Up => &["backup", "--compression", "off", "."],

@@ -37,13 +37,18 @@ pub(super) fn payload(bytes: u64) -> usize {
 
 /// The statement that makes the table.
 pub(super) fn create(table: &str, partitions: u32, buckets: u32) -> String {
+    create_with(table, partitions, buckets, "DUPLICATE", 1)
+}
+
+/// Like [`create`], with a key model and a replica count.
+pub(super) fn create_with(table: &str, partitions: u32, buckets: u32, model: &str, replicas: usize) -> String {
     let ranges: Vec<String> = (0..partitions)
         .map(|number| format!("PARTITION p{number} VALUES [(\"{number}\"), (\"{}\"))", number + 1))
         .collect();
     format!(
         "CREATE TABLE {table} (k INT NOT NULL, id BIGINT NOT NULL, payload VARCHAR(65000) NOT NULL) \
-         DUPLICATE KEY(k, id) PARTITION BY RANGE(k) ({}) DISTRIBUTED BY HASH(id) BUCKETS {buckets} \
-         PROPERTIES (\"replication_num\" = \"1\")",
+         {model} KEY(k, id) PARTITION BY RANGE(k) ({}) DISTRIBUTED BY HASH(id) BUCKETS {buckets} \
+         PROPERTIES (\"replication_num\" = \"{replicas}\")",
         ranges.join(", ")
     )
 }
@@ -51,6 +56,11 @@ pub(super) fn create(table: &str, partitions: u32, buckets: u32) -> String {
 impl Rows {
     /// Write them as text, partition after partition; `give` returns false when nobody wants more. Returns their number.
     pub(super) fn write(self, give: &mut dyn FnMut(Bytes) -> bool) -> u64 {
+        self.write_with_ids(std::iter::empty(), give)
+    }
+
+    /// Like [`Rows::write`], taking ids from `ids` until it ends and random ones after that.
+    pub(super) fn write_with_ids(self, mut ids: impl Iterator<Item = u64>, give: &mut dyn FnMut(Bytes) -> bool) -> u64 {
         let mut random = self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         let mut next = || {
             random ^= random >> 12;
@@ -61,7 +71,8 @@ impl Rows {
         let (mut text, mut count) = (String::with_capacity(PIECE + self.payload + 64), 0);
         for partition in 0..self.partitions {
             for _ in 0..self.per_partition {
-                let _ = write!(text, "{partition}|{}|", next() >> 1);
+                let id = ids.next().unwrap_or_else(|| next() >> 1);
+                let _ = write!(text, "{partition}|{id}|");
                 let mut left = self.payload;
                 while left > 0 {
                     let mut bits = next();

@@ -1,0 +1,110 @@
+//! Measurement rules that `bench backup` and `bench incremental` share.
+
+use crate::cluster::state::State;
+use crate::sql::{Row, Session};
+use coffer_proto::v1::StorageSpec;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result};
+use coffer_store::{LocalAccess, Store};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::process::Command;
+
+/// Seconds that a cluster may take to start.
+pub(super) const UP_TIMEOUT_S: u64 = 120;
+/// A job is polled every 2% of its age, within these bounds.
+const POLL_MIN: Duration = Duration::from_millis(4);
+const POLL_MAX: Duration = Duration::from_millis(20);
+const MAX_MEMORY_SAMPLES: u32 = 15;
+const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+/// Memory is stable when it shrinks by less than this between two samples.
+const STABLE_MEMORY_BYTES: u64 = 8 << 20;
+
+/// The bound of a figure.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Wanted {
+    AtMost(f64),
+    AtLeast(f64),
+}
+
+impl Wanted {
+    pub(super) fn holds(self, ratio: f64) -> bool {
+        match self {
+            Wanted::AtMost(bound) => ratio <= bound,
+            Wanted::AtLeast(bound) => ratio >= bound,
+        }
+    }
+
+    pub(super) fn shown(self) -> String {
+        match self {
+            Wanted::AtMost(bound) => format!("at most {bound}"),
+            Wanted::AtLeast(bound) => format!("at least {bound}"),
+        }
+    }
+}
+
+/// Bytes of memory that a process may use during a job.
+pub(super) fn memory_limit(blobs: u64) -> u64 {
+    (256 << 20) + 64 * blobs
+}
+
+/// The directories that processes must be allowed to use for this location.
+pub(super) fn local_roots(location: &str) -> Vec<PathBuf> {
+    location.strip_prefix("file://").map(PathBuf::from).into_iter().collect()
+}
+
+/// Open a location without a broker.
+pub(super) fn open_store(location: &str, properties: &[(String, String)]) -> Result<Arc<dyn Store>> {
+    let properties = properties.iter().cloned().collect();
+    let spec = StorageSpec { location: location.to_owned(), properties, ..StorageSpec::default() };
+    coffer_store::open(&spec, &LocalAccess { roots: local_roots(location), ..LocalAccess::default() })
+}
+
+/// Poll `show` until its last job is in one of the states `ends`; returns that row.
+pub(super) async fn wait_for_job(session: &mut Session, show: &str, ends: &[&str], limit: Duration) -> Result<Row> {
+    let begun = Instant::now();
+    loop {
+        let row = session.query_now(show).await?.pop();
+        let row = row.ok_or_else(|| Error::not_found(format!("{show}: no job")))?;
+        let state = row.get("State");
+        if ends.contains(&state) {
+            return Ok(row);
+        }
+        if state == "CANCELLED" {
+            return Err(Error::cancelled(format!("{show}: the job was cancelled: {}", row.get("Status"))));
+        }
+        if begun.elapsed() > limit {
+            let text = format!("{show}: {state} after {} s (--limit): {}", limit.as_secs(), row.get("TaskErrMsg"));
+            return Err(Error::timeout(text));
+        }
+        tokio::time::sleep((begun.elapsed() / 50).clamp(POLL_MIN, POLL_MAX)).await;
+    }
+}
+
+/// Wait until the processes stop releasing a load's memory, so that less of it counts against the next job.
+pub(super) async fn wait_for_stable_memory(state: &State) {
+    let mut before = u64::MAX;
+    for _ in 0..MAX_MEMORY_SAMPLES {
+        let now: u64 =
+            state.processes.iter().filter_map(|node| node.process).map(|process| process.memory("VmRSS")).sum();
+        if now.saturating_add(STABLE_MEMORY_BYTES) > before {
+            return;
+        }
+        before = now;
+        tokio::time::sleep(MEMORY_SAMPLE_INTERVAL).await;
+    }
+}
+
+/// Flush earlier writes, so that the next measurement does not pay for them.
+pub(super) async fn settle() -> Result<()> {
+    run("sync", &[]).await
+}
+
+/// Run a system program.
+pub(super) async fn run(program: &str, arguments: &[&Path]) -> Result<()> {
+    let status = Command::new(program).args(arguments).stdin(Stdio::null()).status().await;
+    let status = status.context(|| format!("run {program}"))?;
+    if status.success() { Ok(()) } else { Err(Error::unavailable(format!("{program} ended with {status}"))) }
+}

@@ -1,0 +1,66 @@
+//! restic on one backend's tablet directory, with its cache on and without compressing Parquet again.
+
+use super::stage::Stage;
+use crate::bench::common;
+use crate::bench::store::peers::Peer;
+use crate::screen;
+use coffer_stdx::{Error, ErrorKind, Result, fsx};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// The folder of restic's repository.
+pub(super) const RESTIC: &str = "restic";
+
+pub(super) struct Restic<'a> {
+    peer: &'a Peer,
+    repository: String,
+    source: PathBuf,
+    /// Holds the cache and restored files; removed with the cluster.
+    scratch: PathBuf,
+    limit: Duration,
+}
+
+impl<'a> Restic<'a> {
+    /// Create an empty repository.
+    pub(super) async fn init(peer: &'a Peer, stage: &Stage<'_>) -> Result<Restic<'a>> {
+        let folder = format!("{}/{RESTIC}", stage.folder);
+        peer.prepare(&folder).await?;
+        let scratch = stage.home.repos().join(RESTIC);
+        Ok(Restic { peer, repository: peer.remote(&folder), source: stage.data_dir()?, scratch, limit: stage.limit() })
+    }
+
+    pub(super) async fn backup(&self) -> Result<Duration> {
+        // The hard links of a BACKUP change ctime, which would make restic read every file again.
+        self.call(&["backup", "--compression", "off", "--ignore-ctime", "."]).await
+    }
+
+    /// An untimed backup with one retry, because restic fails when compaction removes a file that it has listed.
+    pub(super) async fn backup_during_compaction(&self) -> Result<()> {
+        match self.backup().await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
+                screen::complain(&format!("{error}; retrying"));
+                self.backup().await.map(|_| ())
+            }
+            other => other.map(|_| ()),
+        }
+    }
+
+    /// Restore the newest snapshot and remove the files again.
+    pub(super) async fn restore(&self) -> Result<Duration> {
+        let target = self.scratch.join("restored");
+        common::settle().await?;
+        let took = self.call(&["restore", "latest", "--target", target.display().to_string().as_str()]).await?;
+        fsx::remove(&target)?;
+        Ok(took)
+    }
+
+    async fn call(&self, command: &[&str]) -> Result<Duration> {
+        let cache = self.scratch.join("cache").display().to_string();
+        let options = ["-r", self.repository.as_str(), "--cache-dir", cache.as_str(), "--quiet"];
+        let arguments = options.iter().chain(command).map(|word| (*word).to_owned()).collect();
+        let begun = Instant::now();
+        let ended = tokio::time::timeout(self.limit, self.peer.execute(arguments, &self.source)).await;
+        ended.map_err(|_| Error::timeout(format!("restic took over {} s; raise --limit", self.limit.as_secs())))??;
+        Ok(begun.elapsed())
+    }
+}
