@@ -175,3 +175,6 @@ fn fill_gaps(rowsets: Vec<RowsetRecord>, version: u64) -> Vec<RowsetRecord> {
     filled.extend(gap(next, version + 1));
     filled
 }
+
+#[cfg(test)]
+mod tests;

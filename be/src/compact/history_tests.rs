@@ -41,7 +41,7 @@ const FAMILIES: [&[(ColumnType, [&str; 3])]; 4] = [
 ];
 
 /// A type and the wider ones of its family.
-fn family_from(kind: ColumnType) -> &'static [(ColumnType, [&'static str; 3])] {
+pub(super) fn family_from(kind: ColumnType) -> &'static [(ColumnType, [&'static str; 3])] {
     let tail = |family: &'static [(ColumnType, _)]| Some(&family[family.iter().position(|(one, _)| *one == kind)?..]);
     FAMILIES.into_iter().find_map(tail).unwrap()
 }
@@ -57,7 +57,7 @@ fn column(rng: &mut StdRng, name: &str, model: Model) -> Column {
     Column { aggregate: (model == Model::Aggregate).then_some(aggregate), ..Column::new(name, kind) }
 }
 
-fn batch(rng: &mut StdRng, schema: &Schema) -> RecordBatch {
+pub(super) fn batch(rng: &mut StdRng, schema: &Schema) -> RecordBatch {
     let mut builder = BatchBuilder::new(schema);
     for _ in 0..rng.random_range(1..5) {
         for (at, column) in schema.columns.iter().enumerate() {
@@ -68,7 +68,7 @@ fn batch(rng: &mut StdRng, schema: &Schema) -> RecordBatch {
     builder.finish().unwrap()
 }
 
-fn alter(rng: &mut StdRng, schema: &mut Schema) {
+pub(super) fn alter(rng: &mut StdRng, schema: &mut Schema) {
     let at = rng.random_range(0..schema.columns.len());
     let free = NAMES.into_iter().filter(|name| schema.index_of(name).is_none()).choose(rng);
     match (rng.random_range(0..7), free) {
@@ -88,21 +88,29 @@ fn alter(rng: &mut StdRng, schema: &mut Schema) {
     schema.past.changes += 1;
 }
 
-fn rows(replica: &Compaction, version: u64, schema: &Schema) -> Vec<String> {
+pub(super) fn rows(replica: &Compaction, version: u64, schema: &Schema) -> Vec<String> {
     let names: Vec<&str> = schema.columns.iter().map(|column| column.name.as_str()).collect();
     read(&replica.store, version, schema, &names)
+}
+
+pub(super) fn first_schema(rng: &mut StdRng, seed: u64) -> Schema {
+    let model = [Model::Aggregate, Model::Unique, Model::Aggregate, Model::Duplicate][seed as usize % 4];
+    let key = Column { key: true, ..Column::new("k", FAMILIES[..3].choose(rng).unwrap()[0].0) };
+    let columns = vec![key, column(rng, "a", model), column(rng, "b", model)];
+    Schema { columns, model, past: Past::default() }
+}
+
+/// In memory: every publish syncs the file system.
+pub(super) fn data_dir() -> tempfile::TempDir {
+    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
 /// Runs one history on two replicas, of which only one merges. Returns the number of merges.
 fn check(seed: u64) -> usize {
     let rng = &mut StdRng::seed_from_u64(seed);
-    let model = [Model::Aggregate, Model::Unique, Model::Aggregate, Model::Duplicate][seed as usize % 4];
-    let key = Column { key: true, ..Column::new("k", FAMILIES[..3].choose(rng).unwrap()[0].0) };
-    let columns = vec![key, column(rng, "a", model), column(rng, "b", model)];
-    let mut schema = Schema { columns, model, past: Past::default() };
+    let mut schema = first_schema(rng, seed);
     let mut previous = schema.clone();
-    // In memory: every publish syncs the file system.
-    let dirs = [(); 2].map(|()| tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap());
+    let dirs = [data_dir(), data_dir()];
     let replicas = dirs.each_ref().map(|dir| compaction(dir.path()));
     let [plain, merged] = &replicas;
     let (mut version, mut merges) = (1, 0);

@@ -116,6 +116,8 @@ impl Compaction {
 }
 
 #[cfg(test)]
+mod backup_tests;
+#[cfg(test)]
 mod changed_tests;
 #[cfg(test)]
 mod history_tests;

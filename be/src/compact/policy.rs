@@ -142,6 +142,7 @@ mod tests {
     use super::*;
     use crate::tablet::DataFile;
     use crate::tablet::testing::schema;
+    use coffer_table::Model;
     use proptest::prelude::*;
 
     const MIB: u64 = 1 << 20;
@@ -227,8 +228,73 @@ mod tests {
         assert_eq!(super::choose(&meta, &[large, small], Size::Small), None);
     }
 
+    fn keyed(model: Model, sizes: &[u64], boundaries: &[u64]) -> TabletMeta {
+        let mut meta = TabletMeta { boundaries: boundaries.to_vec(), ..tablet(sizes) };
+        meta.schema.model = model;
+        meta
+    }
+
+    fn settled_ranges(sizes: &[u64], boundaries: &[u64]) -> Vec<(u64, u64)> {
+        let (meta, _) = settle(keyed(Model::Duplicate, sizes, boundaries));
+        meta.rowsets.iter().map(|rowset| (rowset.from, rowset.to)).collect()
+    }
+
+    #[test]
+    fn each_side_of_a_boundary_is_merged_separately() {
+        assert_eq!(settled_ranges(&[1; 24], &[17, 9]), [(2, 9), (10, 17), (18, 25)]);
+        assert_eq!(settled_ranges(&[1; 9], &[2]), [(2, 2), (3, 10)]);
+        assert_eq!(settled_ranges(&[1; 8], &[1, 9, 99]), [(2, 9)], "these boundaries separate nothing");
+    }
+
+    #[test]
+    fn an_empty_rowset_across_a_boundary_joins_neither_side() {
+        let mut sizes = [1; 18];
+        sizes[8..10].fill(0);
+        assert_eq!(settled_ranges(&sizes, &[10]), [(2, 9), (10, 11), (12, 19)]);
+    }
+
+    #[test]
+    fn key_models_merge_into_the_oldest_rowset_at_a_quarter_of_its_size() {
+        for model in [Model::Unique, Model::Aggregate] {
+            let chosen = |sizes: &[u64]| choose(&keyed(model, sizes, &[]));
+            assert_eq!(chosen(&[12 * MIB, MIB, MIB, MIB]), Some(0..4));
+            assert_eq!(chosen(&[12 * MIB + 1, MIB, MIB, MIB]), None);
+            assert_eq!(chosen(&[0, 12 * MIB, MIB, MIB, MIB]), Some(1..5));
+            assert_eq!(chosen(&[300 * MIB, 25 * MIB, 25 * MIB, 25 * MIB]), Some(0..4));
+            assert_eq!(chosen(&[900 * MIB, 80 * MIB, 80 * MIB, 80 * MIB]), None, "too large");
+            assert_eq!(chosen(&[12, 1, 1, 1]), None, "too small");
+            assert_eq!(chosen(&[MIB; 3]), None, "too few");
+            assert_eq!(chosen(&[0]), None);
+            assert_eq!(chosen(&[]), None);
+        }
+        assert_eq!(choose(&tablet(&[12 * MIB, MIB, MIB, MIB])), None, "DUPLICATE KEY overwrites nothing");
+    }
+
+    #[test]
+    fn a_base_merge_respects_boundaries_and_running_merges() {
+        let sizes = [64 * MIB, 16 * MIB, MIB, MIB, MIB];
+        assert_eq!(choose(&keyed(Model::Unique, &sizes, &[5])), Some(0..4));
+        assert_eq!(choose(&keyed(Model::Unique, &sizes, &[2])), None);
+        let meta = keyed(Model::Unique, &sizes, &[]);
+        assert_eq!(super::choose(&meta, &[], Size::Large), Some(0..5));
+        assert_eq!(super::choose(&meta, &[(4, 6)], Size::Large), None);
+        assert_eq!(super::choose(&meta, &[], Size::Small), None);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(40))]
+
+        #[test]
+        fn no_merge_crosses_a_boundary(
+            model in prop_oneof![Just(Model::Duplicate), Just(Model::Unique)],
+            sizes in proptest::collection::vec(prop_oneof![Just(0_u64), 1..MIB, MIB..80 * MIB], 1..120),
+            boundaries in proptest::collection::vec(1_u64..120, 1..10),
+        ) {
+            let (meta, _) = settle(keyed(model, &sizes, &boundaries));
+            for rowset in meta.rowsets.iter().filter(|rowset| !rowset.files.is_empty()) {
+                prop_assert!(!boundaries.iter().any(|boundary| (rowset.from..rowset.to).contains(boundary)));
+            }
+        }
 
         #[test]
         fn few_rowsets_stay_and_bytes_are_written_a_few_times(sizes in proptest::collection::vec(0_u64..3_000_000, 1..150)) {

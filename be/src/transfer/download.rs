@@ -327,7 +327,7 @@ impl Placing {
 }
 
 /// The meta of the restored tablet: new ids, the rowsets as they were.
-fn new_meta(target: &v1::RestoreTablet, schema: Schema, record: &TabletRecord) -> Result<TabletMeta> {
+pub(super) fn new_meta(target: &v1::RestoreTablet, schema: Schema, record: &TabletRecord) -> Result<TabletMeta> {
     if record.version != target.version {
         return Err(Error::corrupt(format!(
             "its manifest has version {}, but its partition was backed up at version {}",

@@ -14,6 +14,8 @@ pub mod prepare;
 mod receive;
 mod source;
 #[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
 mod tests;
 pub mod upload;
 

@@ -23,3 +23,6 @@ pub fn of(state: &State, db: DbId, table: TableId, partition: &Partition) -> Com
     }
     CompactionBoundaries { versions: versions.into_iter().collect() }
 }
+
+#[cfg(test)]
+mod tests;

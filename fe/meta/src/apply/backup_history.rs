@@ -27,3 +27,6 @@ pub(super) fn after_step(state: &mut State, id: JobId) {
         state.backup_history.retain(|db, _| state.databases.contains_key(db) || state.bin.contains_key(&db.0));
     }
 }
+
+#[cfg(test)]
+mod tests;
