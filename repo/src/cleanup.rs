@@ -15,7 +15,7 @@ use coffer_stdx::{ErrorKind, Result};
 
 impl Repository {
     /// Removes all objects of a job, including packs that a lost backend never reported. It writes nothing, so it works on
-    /// full storage. `meta` is what the job writes as its meta. Use [`Repository::withdraw`] if the job tried to commit.
+    /// full storage. `meta` is what the job writes as its meta. It does not check whether other snapshots use the packs.
     pub async fn delete_leftovers(&self, snapshot: &SnapshotId, packs: &PackPrefix, meta: &SnapshotMeta) -> Result<()> {
         let folder = self.survey(snapshot).await?;
         let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
@@ -25,6 +25,23 @@ impl Repository {
         self.delete_all(paths).await?;
         // Deletes on an unmounted file system appear to succeed.
         self.check_there().await
+    }
+
+    /// Cleans up after a job that this cluster never tried to commit. If the cluster's metadata was copied or rolled back, the
+    /// job may have finished on the other branch. Everything is then left to DROP SNAPSHOT and PRUNE. Writes nothing.
+    pub async fn abandon(&self, snapshot: &SnapshotId, packs: &PackPrefix, meta: &SnapshotMeta) -> Result<()> {
+        if self.objects_of(snapshot).await?.len() + self.packs_of(&[*packs].into()).await?.len() > 0 {
+            let remover = Remover::default();
+            let mut collector = Collector::new(self, &remover);
+            // Leases do not matter here, and reading the store's clock would take a write.
+            collector.clock = Some(0);
+            collector.scan().await?;
+            if collector.roots.values().flatten().any(|root| root.jobs.contains(packs)) {
+                tracing::warn!(%snapshot, "keeping the objects of a cancelled backup because a complete snapshot uses them");
+                return Ok(());
+            }
+        }
+        self.delete_leftovers(snapshot, packs, meta).await
     }
 
     /// Like [`Repository::delete_leftovers`], for a job whose info may have been visible. Another backup may have taken it

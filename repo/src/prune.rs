@@ -15,7 +15,7 @@ use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 const UNREFERENCED: &str = "no snapshot or running job needs it";
-const UNLEASED: &str = "a backup without a lease may still be writing it; it is removed after 7 days";
+const UNLEASED: &str = "no readable snapshot or lease accounts for it, and it is less than 7 days old";
 
 /// What PRUNE deleted, or would delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

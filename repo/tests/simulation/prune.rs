@@ -408,3 +408,16 @@ fn wipe_and_drop_refuse_a_held_snapshot() {
     wipe().unwrap();
     assert!(fixture.client.paths().is_empty());
 }
+
+#[test]
+fn a_rolled_back_cluster_that_cancels_a_finished_job_destroys_nothing() {
+    let mut fixture = Fixture::new();
+    let base = fixture.backup(None);
+    let next = fixture.backup(Some(&base));
+    let abandon = || complete(fixture.repository().abandon(&base.id, &base.prefix, &base.meta())).unwrap();
+    abandon();
+    fixture.verify(&base);
+    fixture.drop_snapshot(&base, &fixture.remover()).unwrap();
+    abandon();
+    fixture.verify(&next);
+}

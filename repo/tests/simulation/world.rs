@@ -275,7 +275,7 @@ impl World {
         if backup.may_be_visible() {
             repository.withdraw(&job.id, &job.prefix, &job.meta(), &self.remover(job.cluster)).await?;
         } else {
-            repository.delete_leftovers(&job.id, &job.prefix, &job.meta()).await?;
+            repository.abandon(&job.id, &job.prefix, &job.meta()).await?;
         }
         self.count(Event::Withdrawn, backup.may_be_visible());
         repository.release_lease(&job.lease_name()).await

@@ -57,7 +57,7 @@ impl Runner {
                 let remover = self.meta.view(|state| lease::remover(state, self.clock.now_ms()));
                 let remove = || async {
                     match job.times.transfer_finished {
-                        0 => repository.delete_leftovers(&id, &packs, &meta).await,
+                        0 => repository.abandon(&id, &packs, &meta).await,
                         _ => repository.withdraw(&id, &packs, &meta, &remover).await,
                     }
                 };
