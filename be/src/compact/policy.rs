@@ -7,8 +7,8 @@
 //!
 //! Merges of the smallest class are small ([`Size`]): they take seconds at most, and go on beside larger ones.
 //!
-//! No merge crosses a boundary of the tablet. In key models, newer rowsets are also merged into the oldest one once they reach
-//! a quarter of its size, because only that frees the rows they overwrite.
+//! Merges stay between the tablet's boundaries. In key models, newer rowsets are also merged into the oldest one once they reach
+//! a quarter of its size, because only that frees the rows they overwrite. At half its size this may cross an older boundary.
 
 use crate::tablet::{Rowset, TabletMeta};
 use std::collections::BTreeSet;
@@ -33,6 +33,10 @@ const TOO_LARGE: u32 = 5;
 
 /// A key model merges into its oldest rowset once that is at most this many times as large as the newer ones together.
 const BASE_MERGE_RATIO: u64 = 4;
+/// The same for a merge across an older boundary. The next backup to that repository then uploads at most three times what changed.
+const CROSSING_RATIO: u64 = 2;
+/// The last boundaries of a tablet, its newest backup and its visible version, are never crossed.
+const FIRM_BOUNDARIES: usize = 2;
 
 /// How much a merge takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +64,7 @@ pub(crate) fn choose(meta: &TabletMeta, merging: &[(u64, u64)], size: Size) -> O
     let classes: Vec<u32> = meta.rowsets.iter().map(class).collect();
     let many = classes.iter().filter(|class| **class < TOO_LARGE).count() >= MANY_ROWSETS;
     let segments = between_boundaries(meta);
-    let base = segments.first().filter(|_| size == Size::Large).and_then(|oldest| base_merge(meta, oldest.end));
+    let base = if size == Size::Large { base_merge(meta, &segments) } else { None };
     base.filter(|window| !meta.rowsets[window.clone()].iter().any(busy)).or_else(|| {
         size.classes().find_map(|class| {
             segments.iter().find_map(|segment| {
@@ -82,7 +86,10 @@ pub(crate) fn choose(meta: &TabletMeta, merging: &[(u64, u64)], size: Size) -> O
 /// The runs of rowsets that no boundary separates, by position.
 fn between_boundaries(meta: &TabletMeta) -> Vec<Range<usize>> {
     let mut cuts = BTreeSet::from([0, meta.rowsets.len()]);
-    for boundary in &meta.boundaries {
+    let is_crossed = |boundary: &u64| {
+        meta.rowsets.iter().any(|rowset| !rowset.files.is_empty() && (rowset.from..rowset.to).contains(boundary))
+    };
+    for boundary in meta.boundaries.iter().filter(|boundary| !is_crossed(boundary)) {
         // An empty rowset can grow across a boundary. It then stays apart from both sides.
         cuts.insert(meta.rowsets.partition_point(|rowset| rowset.to <= *boundary));
         cuts.insert(meta.rowsets.partition_point(|rowset| rowset.from <= *boundary));
@@ -90,12 +97,26 @@ fn between_boundaries(meta: &TabletMeta) -> Vec<Range<usize>> {
     cuts.iter().zip(cuts.iter().skip(1)).map(|(start, end)| *start..*end).collect()
 }
 
-/// The oldest rowset with rows and its successors before position `end`, if they may overwrite enough of it.
-fn base_merge(meta: &TabletMeta, end: usize) -> Option<Range<usize>> {
-    let first = meta.rowsets[..end].iter().position(|rowset| !rowset.files.is_empty())?;
-    let window = fitting(&meta.rowsets, first..end, SAME_CLASS).filter(|_| !meta.schema.model.is_duplicate())?;
-    let (oldest, all) = (size(&meta.rowsets[first]), meta.rowsets[window.clone()].iter().map(size).sum::<u64>());
-    (all >= FIRST_CLASS_BYTES && (all - oldest) * BASE_MERGE_RATIO >= oldest).then_some(window)
+/// The oldest rowset with rows and its successors, if they may overwrite enough of it.
+fn base_merge(meta: &TabletMeta, segments: &[Range<usize>]) -> Option<Range<usize>> {
+    let first = meta
+        .rowsets
+        .iter()
+        .position(|rowset| !rowset.files.is_empty())
+        .filter(|_| !meta.schema.model.is_duplicate())?;
+    let bytes = |range: Range<usize>| meta.rowsets[range].iter().map(size).sum::<u64>();
+    // A merge up to `end`, if the rowsets from `newer` on are large enough compared with those before.
+    let merge = |newer: usize, end: usize, ratio: u64| {
+        let window = fitting(&meta.rowsets, first..end, SAME_CLASS).filter(|window| window.end > newer)?;
+        let (old, new) = (bytes(first..newer), bytes(newer..window.end));
+        (old + new >= FIRST_CLASS_BYTES && new * ratio >= old).then_some(window)
+    };
+    let oldest = segments.iter().find(|segment| segment.contains(&first))?;
+    merge(first + 1, oldest.end, BASE_MERGE_RATIO).or_else(|| {
+        let firm = meta.boundaries.iter().rev().take(FIRM_BOUNDARIES).min()?;
+        let next = segments.iter().find(|segment| segment.start >= oldest.end && bytes((*segment).clone()) > 0)?;
+        merge(oldest.end, next.end, CROSSING_RATIO).filter(|window| meta.rowsets[window.end - 1].to <= *firm)
+    })
 }
 
 /// What to merge of neighbours of which none is above `class`.
@@ -281,18 +302,30 @@ mod tests {
         assert_eq!(super::choose(&meta, &[], Size::Small), None);
     }
 
+    #[test]
+    fn a_single_backup_to_another_repository_does_not_keep_overwritten_rows() {
+        let sizes = [12 * MIB, 4 * MIB, MIB, MIB, MIB];
+        assert_eq!(choose(&keyed(Model::Unique, &sizes, &[2, 5, 5])), Some(0..4));
+        assert_eq!(choose(&keyed(Model::Unique, &sizes, &[2, 5])), None, "version 2 is the newest backup");
+        assert_eq!(choose(&keyed(Model::Unique, &[12 * MIB, MIB, MIB, MIB, MIB], &[2, 5, 5])), None, "too few changes");
+        let (mut merged, _) = settle(keyed(Model::Unique, &sizes, &[2, 5, 5]));
+        merged.boundaries = vec![2];
+        assert_eq!(between_boundaries(&merged).len(), 1, "a crossed boundary is ignored");
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(40))]
 
         #[test]
-        fn no_merge_crosses_a_boundary(
+        fn no_merge_crosses_a_firm_boundary(
             model in prop_oneof![Just(Model::Duplicate), Just(Model::Unique)],
             sizes in proptest::collection::vec(prop_oneof![Just(0_u64), 1..MIB, MIB..80 * MIB], 1..120),
             boundaries in proptest::collection::vec(1_u64..120, 1..10),
         ) {
             let (meta, _) = settle(keyed(model, &sizes, &boundaries));
             for rowset in meta.rowsets.iter().filter(|rowset| !rowset.files.is_empty()) {
-                prop_assert!(!boundaries.iter().any(|boundary| (rowset.from..rowset.to).contains(boundary)));
+                let firm = if model.is_duplicate() { usize::MAX } else { FIRM_BOUNDARIES };
+                prop_assert!(!boundaries.iter().rev().take(firm).any(|boundary| (rowset.from..rowset.to).contains(boundary)));
             }
         }
 

@@ -9,7 +9,8 @@ use coffer_proto::ids::{DbId, TableId};
 use coffer_proto::v1::CompactionBoundaries;
 use std::collections::BTreeSet;
 
-/// The versions that the next incremental backups may build on. Empty for a partition that is not being backed up.
+/// The versions that the next incremental backups may build on: those backed up, oldest first, then the visible one.
+/// Empty for a partition that is not being backed up.
 pub fn of(state: &State, db: DbId, table: TableId, partition: &Partition) -> CompactionBoundaries {
     let history = state.backup_history.get(&db).into_iter();
     let mut versions: BTreeSet<u64> =
@@ -17,11 +18,9 @@ pub fn of(state: &State, db: DbId, table: TableId, partition: &Partition) -> Com
     let running = state.backups.values().filter(|job| job.db == db && !job.state.is_over() && !job.metadata_only);
     let pinned = running.flat_map(|job| &job.tables).filter(|pinned| pinned.id == table);
     versions.extend(pinned.filter_map(|pinned| Some(pinned.partitions.get(&partition.id)?.visible_version)));
-    if !versions.is_empty() {
-        // A backup can still start at the visible version while replicas already have the next one.
-        versions.insert(partition.visible_version);
-    }
-    CompactionBoundaries { versions: versions.into_iter().collect() }
+    // A backup can still start at the visible version while replicas already have the next one.
+    let visible = (!versions.is_empty()).then_some(partition.visible_version);
+    CompactionBoundaries { versions: versions.into_iter().chain(visible).collect() }
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ fn second_backup(metadata_only: bool) -> World {
 #[test]
 fn a_running_backup_is_a_boundary_until_it_is_cancelled() {
     let mut world = World::backup();
-    assert_eq!(boundaries(&world, "p1", 5, 0), [5]);
+    assert_eq!(boundaries(&world, "p1", 5, 0), [5, 5]);
     assert_eq!(boundaries(&world, "p1", 9, 0), [5, 9]);
     let error = JobError { kind: "TIMEOUT".to_owned(), message: "late".to_owned() };
     apply(&mut world.state, &Command::CancelJob { job: world.job, error, now_ms: 2 }).into_result().unwrap();

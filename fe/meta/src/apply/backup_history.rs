@@ -1,6 +1,7 @@
 //! Records what a backup stored: its totals after the upload, and its place in the history when it finishes.
 
 use crate::catalog::job::BackupState;
+use crate::catalog::recycle_bin::Dropped;
 use crate::feature_version;
 use crate::state::State;
 use coffer_proto::ids::{JobId, PartitionId};
@@ -19,9 +20,18 @@ pub(super) fn after_step(state: &mut State, id: JobId) {
         && let Some(database) = state.databases.get(&job.db)
         && let Some(repository) = state.repositories.get(&job.repository)
     {
-        let partitions: BTreeSet<&PartitionId> =
+        let mut partitions: BTreeSet<&PartitionId> =
             database.tables.values().flat_map(|table| table.partitions.keys()).collect();
+        // RECOVER can bring these back.
+        for entry in state.bin.values() {
+            match &entry.what {
+                Dropped::Table { table, .. } => partitions.extend(table.partitions.keys()),
+                Dropped::Partition { partition, .. } => partitions.extend([&partition.id]),
+                Dropped::Database(_) | Dropped::View { .. } => {}
+            }
+        }
         let mut history = state.backup_history.remove(&job.db).unwrap_or_default();
+        history.adopt(repository, |id| state.repositories.contains_key(id));
         history.record(job, repository, |partition| partitions.contains(partition));
         state.backup_history.insert(job.db, history);
         state.backup_history.retain(|db, _| state.databases.contains_key(db) || state.bin.contains_key(&db.0));

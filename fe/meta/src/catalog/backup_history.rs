@@ -74,6 +74,14 @@ impl BackupHistory {
         self.0.iter_mut().for_each(|past| past.same_lineage = false);
     }
 
+    /// Gives `repository` the records of a dropped repository with the same folder.
+    pub(crate) fn adopt(&mut self, repository: &Repository, exists: impl Fn(&RepositoryId) -> bool) {
+        let folder = folder(repository);
+        for past in self.0.iter_mut().filter(|past| past.folder == folder && !exists(&past.repository)) {
+            past.repository = repository.id;
+        }
+    }
+
     /// Adds a finished job, and forgets the partitions for which `exists` is false.
     pub(crate) fn record(&mut self, job: &BackupJob, repository: &Repository, exists: impl Fn(&PartitionId) -> bool) {
         let versions: BTreeMap<PartitionId, u64> =

@@ -177,6 +177,19 @@ fn a_repository_that_is_created_again_keeps_its_bases() {
     assert!(history(&sample).is_empty());
     switch_repository(&mut sample, "repo");
     assert_eq!(jobs_oldest_first(&sample), [job]);
+    back_up(&mut sample);
+    assert!(history(&sample)[1].versions.is_empty(), "the old boundary is released");
+}
+
+#[test]
+fn a_table_in_the_recycle_bin_keeps_its_base() {
+    let mut sample = loaded();
+    back_up(&mut sample);
+    let before = history(&sample)[0].clone();
+    let recycle = crate::definition::Definition::RecycleTable { db: sample.db, table: sample.table, now_ms: 1 };
+    sample.ok(&Command::Define(recycle));
+    back_up(&mut sample);
+    assert!(!before.versions.is_empty() && history(&sample)[1] == before);
 }
 
 #[test]
