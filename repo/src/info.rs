@@ -224,6 +224,9 @@ pub struct Origin {
     /// Whether `"type" = "incremental"` was set.
     #[serde(default, skip_serializing_if = "is_default")]
     pub incremental: bool,
+    /// Whether ON or EXCLUDE left out part of the database.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub partial: bool,
     /// The schedule that started the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleTag>,

@@ -25,6 +25,8 @@ pub struct SnapshotSummary {
     pub content: Content,
     /// Whether an incremental backup was requested, even if there was nothing to reuse.
     pub incremental: bool,
+    /// Whether ON or EXCLUDE left out part of the database.
+    pub partial: bool,
     /// Bytes of the files that its job uploaded.
     pub new_bytes: u64,
     /// Bytes of the files that earlier jobs uploaded.
@@ -56,6 +58,7 @@ fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummar
         backup_time_ms: info.backup_time_ms,
         content: info.content,
         incremental: origin.incremental,
+        partial: origin.partial,
         new_bytes: info.totals.bytes.saturating_sub(reused_bytes),
         reused_bytes,
         schedule: origin.schedule,

@@ -125,6 +125,7 @@ pub(crate) fn origin(job: &BackupJob) -> Origin {
     Origin {
         repository_name: Some(job.repository_name.clone()),
         incremental: job.incremental,
+        partial: job.partial,
         schedule: job.schedule.clone().map(|run| ScheduleTag { id: run.id, name: run.name, sequence: run.sequence }),
     }
 }

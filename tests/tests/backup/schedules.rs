@@ -233,3 +233,21 @@ async fn a_schedule_with_retention_survives_kill_9_beside_loads() -> Outcome {
     assert_eq!(restored_keys(&mut sql, &last).await?, visible.load(Ordering::SeqCst));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_emptied_database_keeps_its_snapshots_and_a_partial_one_is_pointed_out() -> Outcome {
+    let cluster = Cluster::builder().start().await?;
+    let mut sql = prepare(&cluster, 1).await?;
+    sql.run("CREATE VIEW d.v AS SELECT 1 AS one").await?;
+    sql.run("CREATE BACKUP SCHEDULE s FOR DATABASE d TO r EVERY 1 DAY PROPERTIES ('keep_last' = '1')").await?;
+    assert!(sql.error("ALTER BACKUP SCHEDULE s SET ('full_every' = '1M')").await?.message.contains("months"));
+    let whole = back_up(&cluster).await?;
+    sql.run("BACKUP SNAPSHOT d.part TO r ON (t)").await?;
+    sql.job_finished("SHOW BACKUP FROM d").await?;
+    sql.run("DROP TABLE d.t").await?;
+    assert!(run(&cluster).await?.get("LastError").contains("is empty"));
+    assert!(snapshots(&mut sql).await?.contains(&whole));
+    let plan = sql.query("EXPLAIN RESTORE DATABASE d FROM r").await?;
+    assert!(plan.iter().any(|row| row.get("Action") == "WARNING" && row.get("Detail").contains(&whole)), "{plan:?}");
+    Ok(())
+}

@@ -263,6 +263,7 @@ async fn the_quickstart_ends_with_all_equal_twice() -> Outcome {
         let said = text(&output);
         assert!(output.status.success(), "{said}");
         assert!(said.lines().any(|line| line.starts_with("ALL EQUAL")), "{said}");
+        assert!(said.contains("SAVED ") && said.contains("Type: INCREMENTAL"), "{said}");
         for part in ["SnapshotName: tour_", "State: FINISHED", "Timestamp: ", "mariadb -h 127.0.0.1 -P"] {
             assert!(said.contains(part), "{part}: {said}");
         }

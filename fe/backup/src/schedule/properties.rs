@@ -130,5 +130,8 @@ fn full_every(value: &str) -> Result<FullEvery> {
     let (number, unit) = value.split_at(at);
     let number =
         number.parse::<u64>().map_err(|_| Error::invalid("use a number of runs or a duration such as 7 DAY"))?;
+    if unit.trim().eq_ignore_ascii_case("m") {
+        return Err(Error::invalid("this unit could mean minutes or months; use MINUTE, or 30 DAY"));
+    }
     Ok(FullEvery::Millis(interval_s(number, unit.trim())? * 1_000))
 }

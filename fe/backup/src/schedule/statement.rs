@@ -68,15 +68,17 @@ fn objects(selection: &Selection) -> Objects {
 pub fn backup(state: &State, schedule: &Schedule, database: &str, now_ms: u64, nonce: u32) -> Result<Option<Backup>> {
     let spec = &schedule.spec;
     let Some(target) = schedule.targets.get(database) else { return Ok(None) };
-    if state.find_database(database).is_none_or(|db| db.tables.is_empty() && db.views.is_empty()) {
-        if spec.database.is_none() {
-            return Ok(None);
-        }
-        // Empty snapshots would push out the ones that the operator is about to restore.
-        let id = state.database(database)?.id;
-        if target.success.as_ref().is_some_and(|success| success.db != id) {
-            return Err(Error::invalid("the database was recreated and is empty; restore it or create a table"));
-        }
+    if spec.database.is_none()
+        && state.find_database(database).is_none_or(|db| db.tables.is_empty() && db.views.is_empty())
+    {
+        return Ok(None);
+    }
+    // Empty snapshots would push out the ones that the operator is about to restore.
+    if state.database(database)?.tables.is_empty() && target.success.as_ref().is_some_and(|success| success.had_tables)
+    {
+        return Err(Error::invalid(
+            "the database is empty but had tables at its last backup; restore it or create a table",
+        ));
     }
     let options = Options::parse(&spec.properties)?;
     let kind = if options.needs_full(target, now_ms) { "full" } else { "incremental" };

@@ -261,6 +261,7 @@ fn snapshot(sequence: u64, time_ms: u64) -> Listed {
         new_bytes: 0,
         reused_bytes: 0,
         schedule: Some(ScheduleTag { id: "id".to_owned(), name: "s".to_owned(), sequence }),
+        partial: false,
     };
     let entry = SnapshotEntry { label, timestamp, status: SnapshotStatus::Complete };
     Listed { entry, summary: Some(summary), damage: None, held: false }
@@ -269,7 +270,7 @@ fn snapshot(sequence: u64, time_ms: u64) -> Listed {
 fn expired(listed: &[Listed], sequence: u64, policy: &[(Period, u64)], zone: &str) -> Result<Vec<u64>> {
     let state = cluster(2);
     let series = retention::series(&state, record(&state), listed.to_vec());
-    let success = Success { db: DbId(0), label: sequence.to_string(), sequence, finished_ms: 0 };
+    let success = Success { had_tables: true, label: sequence.to_string(), sequence, finished_ms: 0 };
     let ids = retention::expired(&series["d0"], &success, policy, zone)?;
     Ok(ids.iter().map(|id| id.label().parse().unwrap()).collect())
 }

@@ -35,6 +35,9 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         false => new.objects.iter().filter_map(|(name, _)| database.view(name).cloned()).collect(),
     };
     check_tablets(state, tables.iter().map(|table| table.tablets().count()).sum(), "back up")?;
+    let count = |table: &Table| 1 + table.partitions.len();
+    let chosen = tables.iter().map(count).sum::<usize>() + views.len();
+    let all = database.tables.values().map(count).sum::<usize>() + database.views.len();
     let (db_name, repository_name) = (database.name.clone(), repository.name.clone());
     let objects = if new.objects.is_empty() {
         let names = tables.iter().map(|table| &table.name).chain(views.iter().map(|view| &view.name));
@@ -66,6 +69,7 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         cleaned: false,
         metadata_only: new.metadata_only,
         incremental: new.incremental,
+        partial: state.rules >= feature_version::INCREMENTAL && chosen < all,
         reused: 0,
         warnings: new.warnings.clone(),
         sweep: Sweep::No,

@@ -162,7 +162,12 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
         target.error = Some(failure(&format!("backup job {id} was cancelled: {cause}"), finished_ms));
         return;
     }
-    target.success = Some(Success { db: job.db, label: job.label.clone(), sequence: run.sequence, finished_ms });
+    target.success = Some(Success {
+        had_tables: !job.tables.is_empty(),
+        label: job.label.clone(),
+        sequence: run.sequence,
+        finished_ms,
+    });
     target.error = None;
     // A pass without rules only clears the error.
     target.retention_pending = schedule.spec.has_retention() || schedule.retention_error.is_some();

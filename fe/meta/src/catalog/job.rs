@@ -85,6 +85,9 @@ pub struct BackupJob {
     /// `type = incremental`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub incremental: bool,
+    /// Whether ON or EXCLUDE left out part of the database.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
     /// The share of `bytes` that earlier backups uploaded. Set when the upload is complete.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reused: u64,

@@ -1,6 +1,6 @@
 //! Backup schedules: their definitions and the progress of their runs. Times are milliseconds since the epoch.
 
-use coffer_proto::ids::{DbId, JobId, RepositoryId};
+use coffer_proto::ids::{JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -118,8 +118,8 @@ pub struct Target {
 /// A run that finished.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Success {
-    /// The database it backed up.
-    pub db: DbId,
+    /// Whether the snapshot has any table.
+    pub had_tables: bool,
     /// The snapshot's label.
     pub label: String,
     /// See [`ScheduledRun::sequence`].

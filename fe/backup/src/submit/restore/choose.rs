@@ -73,6 +73,14 @@ pub fn newest(all: &[Listed], database: &str, until_ms: Option<u64>, repository:
         )));
     };
     let mut warnings = Vec::new();
+    if best.partial {
+        let whole = with_data.iter().rfind(|one| !one.partial && order(one) < order(best));
+        let hint = whole
+            .map(|whole| format!("; for all of it, use RESTORE SNAPSHOT with the earlier {}", whole.id))
+            .unwrap_or_default();
+        warnings
+            .push(format!("snapshot {} was taken with ON or EXCLUDE and has only part of the database{hint}", best.id));
+    }
     let clusters: BTreeSet<&str> = with_data.iter().map(|one| one.cluster_id.as_str()).collect();
     if clusters.len() > 1 {
         warnings.push(format!(
@@ -128,6 +136,7 @@ mod tests {
             new_bytes: 0,
             reused_bytes: 0,
             schedule: None,
+            partial: false,
         };
         change(&mut summary);
         Listed { summary: Some(summary), damage: None, ..unread(label, ms, Complete) }
