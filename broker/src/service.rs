@@ -288,4 +288,31 @@ impl Broker for Service {
         let done = running.patiently(delete).await.map(|()| v1::DeleteReply {});
         running.answer(done)
     }
+
+    async fn get_locks(&self, request: Request<v1::PathRequest>) -> Answer<v1::ObjectLocks> {
+        let request = request.into_inner();
+        let running = self.begin("get_locks", &request.storage, &request.path);
+        let read = async { self.store(request.storage).await?.lock_state(&request.path).await };
+        let state = running.patiently(read).await.map(Into::into);
+        running.answer(state)
+    }
+
+    async fn lock(&self, request: Request<v1::LockRequest>) -> Answer<v1::LockReply> {
+        let request = request.into_inner();
+        let running = self.begin("lock", &request.storage, &request.path);
+        let lock = async {
+            let retention = request.retention.ok_or_else(|| Error::invalid("the request names no retention"))?;
+            self.store(request.storage).await?.lock(&request.path, retention.into()).await
+        };
+        let done = running.patiently(lock).await.map(|()| v1::LockReply {});
+        running.answer(done)
+    }
+
+    async fn purge(&self, request: Request<v1::DeleteRequest>) -> Answer<v1::PurgeReply> {
+        let request = request.into_inner();
+        let running = self.begin("purge", &request.storage, &request.path);
+        let purge = async { self.store(request.storage).await?.purge(&request.path, request.recursive).await };
+        let done = running.patiently(purge).await.map(|locked| v1::PurgeReply { locked });
+        running.answer(done)
+    }
 }

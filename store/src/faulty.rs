@@ -1,5 +1,6 @@
 //! Wrapper for tests: fail the calls that a plan picks, before they reach the store.
 
+use crate::lock::{LockState, Retention};
 use crate::{ByteStream, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
 use coffer_stdx::{Error, Result};
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Call<'a> {
     /// 1 for the first call of any kind.
     pub number: u64,
-    /// `put`, `get`, `stat`, `list`, `children`, `delete` or `rename`.
+    /// `put`, `get`, `stat`, `list`, `children`, `delete`, `rename`, `lock` or `purge`.
     pub operation: &'static str,
     /// Its path; the first, of two.
     pub path: &'a str,
@@ -86,5 +87,19 @@ impl Store for Faulty {
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
         self.step("rename", from)?;
         self.inner.rename(from, to).await
+    }
+
+    async fn lock_state(&self, path: &str) -> Result<LockState> {
+        self.inner.lock_state(path).await
+    }
+
+    async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
+        self.step("lock", path)?;
+        self.inner.lock(path, retention).await
+    }
+
+    async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
+        self.step("purge", path)?;
+        self.inner.purge(path, recursive).await
     }
 }

@@ -10,13 +10,14 @@
 //! - memory is bounded, whatever the size of an object and the length of a listing.
 //!
 //! Which backend serves a location is decided in [`open`] alone. The modules, bottom to top:
-//! `path`, `body`, `budget`, `pulse`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `retrying`, `limited`, `faulty` |
+//! `path`, `body`, `lock`, `keyed`, `budget`, `pulse`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `retrying`, `limited`, `faulty` |
 //! `open` | `suite`.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_stdx::Result;
 use futures::Stream;
+use lock::{LockState, Retention};
 use std::fmt::Debug;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -27,8 +28,10 @@ pub mod budget;
 #[cfg(feature = "testing")]
 pub mod faulty;
 pub mod hdfs;
+pub mod keyed;
 pub mod limited;
 pub mod local;
+pub mod lock;
 pub mod memory;
 pub mod null;
 pub mod open;
@@ -88,6 +91,22 @@ pub trait Store: Send + Sync + Debug {
     /// when there is none. Only brokers are such ways; one of them may lack a mount.
     fn take_other_way(&self, _tried: usize) -> bool {
         false
+    }
+
+    /// The Object Lock state of an object. A storage without Object Lock reports none, even for a missing object.
+    async fn lock_state(&self, _path: &str) -> Result<LockState> {
+        Ok(LockState::default())
+    }
+
+    /// Protect the current version of an object until `retention` ends. Never shortens an existing retention.
+    async fn lock(&self, path: &str, _retention: Retention) -> Result<()> {
+        Err(lock::unsupported(path))
+    }
+
+    /// [`Store::delete`] for a versioned storage: removes all versions and adds no delete marker. Returns the number of
+    /// objects that were kept because they are locked.
+    async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
+        self.delete(path, recursive).await.map(|()| 0)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Wrapper: bytes of bodies pass no faster than limits allow, each of several.
 
+use crate::lock::{LockState, Retention};
 use crate::rate::Pair;
 use crate::{ByteStream, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
@@ -70,6 +71,18 @@ impl Store for Limited {
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
         self.inner.rename(from, to).await
+    }
+
+    async fn lock_state(&self, path: &str) -> Result<LockState> {
+        self.inner.lock_state(path).await
+    }
+
+    async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
+        self.inner.lock(path, retention).await
+    }
+
+    async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
+        self.inner.purge(path, recursive).await
     }
 }
 

@@ -26,6 +26,9 @@ pub fn open(spec: &StorageSpec, access: &LocalAccess) -> Result<Arc<dyn Store>> 
 
 /// [`open`], with the parts of uploads taken from a budget that other stores share.
 pub fn open_within(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {
+    if !spec.master_key.is_empty() {
+        return Err(Error::bug("a storage description was opened with its master key still in it"));
+    }
     if !spec.brokers.is_empty() {
         let remote = RemoteStore::open(spec)?;
         return Ok(Arc::new(Retrying::new(Arc::new(remote), Policy::CALL)));

@@ -14,6 +14,7 @@ mod setbacks;
 mod upload;
 
 use crate::body::Whole;
+use crate::lock::{LockState, Retention};
 use crate::{ByteStream, Child, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store, body, path};
 use async_trait::async_trait;
 use brokers::{Brokers, error_of};
@@ -278,6 +279,49 @@ impl Store for RemoteStore {
 
     fn take_other_way(&self, tried: usize) -> bool {
         self.brokers.pass_over(tried)
+    }
+
+    async fn lock_state(&self, path: &str) -> Result<LockState> {
+        path::check(path)?;
+        let message = self.path_request(path);
+        let asked = self.brokers.ask(
+            || 0,
+            |mut client, _| {
+                let request = within(message.clone(), ANSWER_WITHIN);
+                async move { client.calls.get_locks(request).await }
+            },
+        );
+        asked.await.map(|(answer, _)| answer.into_inner().into())
+    }
+
+    async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
+        path::check(path)?;
+        let message = v1::LockRequest {
+            storage: Some(self.storage.clone()),
+            path: path.to_owned(),
+            retention: Some(retention.into()),
+        };
+        let asked = self.brokers.ask(
+            || 0,
+            |mut client, _| {
+                let request = within(message.clone(), ANSWER_WITHIN);
+                async move { client.calls.lock(request).await }
+            },
+        );
+        asked.await.map(drop)
+    }
+
+    async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
+        path::check(path)?;
+        let message = v1::DeleteRequest { storage: Some(self.storage.clone()), path: path.to_owned(), recursive };
+        let asked = self.brokers.ask(
+            || 0,
+            |mut client, _| {
+                let request = within(message.clone(), REMOVE_WITHIN);
+                async move { client.calls.purge(request).await }
+            },
+        );
+        asked.await.map(|(answer, _)| answer.into_inner().locked)
     }
 }
 

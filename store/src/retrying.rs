@@ -1,6 +1,6 @@
 //! Wrapper: try again what failed for a transient reason, where trying again is safe.
 //!
-//! - `get`, `stat`, `list`, `children` and `delete` change nothing when repeated. A body that breaks off is taken up again at the
+//! - `get`, `stat`, `list`, `children`, `delete` and the Object Lock calls change nothing when repeated. A body that breaks off is taken up again at the
 //!   byte where it broke: objects are immutable, and readers check what they read. A listing that breaks off is begun again,
 //!   and what it gave before is passed over (`listing`).
 //! - `put` has consumed its body, and a `rename` that was carried out but not answered would fail the second time;
@@ -8,6 +8,7 @@
 
 mod listing;
 
+use crate::lock::{LockState, Retention};
 use crate::{ByteStream, Child, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
 use coffer_stdx::Result;
@@ -115,6 +116,18 @@ impl Store for Retrying {
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
         self.inner.rename(from, to).await
+    }
+
+    async fn lock_state(&self, path: &str) -> Result<LockState> {
+        self.policy.run_within(GIVE_UP_AFTER, || self.inner.lock_state(path)).await
+    }
+
+    async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
+        self.policy.run_within(GIVE_UP_AFTER, || self.inner.lock(path, retention)).await
+    }
+
+    async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
+        self.policy.run_within(GIVE_UP_AFTER, || self.inner.purge(path, recursive)).await
     }
 
     fn take_other_way(&self, tried: usize) -> bool {

@@ -12,13 +12,14 @@
 //! they move (`moving`).
 //!
 //! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts`, `cut` | `client`, `dialect`,
-//! `moving` | `copy`, `sweep`, `upload`.
+//! `moving` | `copy`, `locks`, `sweep`, `upload`.
 
 mod client;
 mod copy;
 mod cut;
 mod dialect;
 mod failure;
+mod locks;
 mod moving;
 mod names;
 mod parts;
@@ -28,6 +29,7 @@ mod sweep;
 mod transport;
 mod upload;
 
+use crate::lock::{LockState, Retention};
 use crate::{Budget, ByteStream, Child, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store, path};
 use async_trait::async_trait;
 use aws_sdk_s3::Client;
@@ -392,6 +394,18 @@ impl Store for S3Store {
             self.put(to, self.get(from, None).await?, options).await?;
         }
         S3Store::RETRY.run_within(GIVE_UP_AFTER, || inner.delete_one(from)).await
+    }
+
+    async fn lock_state(&self, path: &str) -> Result<LockState> {
+        self.inner.lock_state(path).await
+    }
+
+    async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
+        self.inner.lock(path, retention).await
+    }
+
+    async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
+        self.inner.purge(path, recursive).await
     }
 }
 

@@ -1,0 +1,42 @@
+//! Carries the master key of an encrypted repository in a storage description, from a frontend to a backend.
+//!
+//! A backend from before encryption ignores the key's field, and would write plaintext if `__repo_info` were missing. So the
+//! location also gets a scheme that no store opens until [`split`] has taken the key out.
+
+use bytes::Bytes;
+use coffer_proto::v1::StorageSpec;
+
+const SCHEME: &str = "encrypted://";
+
+/// `spec` with a master key.
+pub fn attach(spec: StorageSpec, key: &[u8]) -> StorageSpec {
+    StorageSpec { location: format!("{SCHEME}{}", spec.location), master_key: Bytes::copy_from_slice(key), ..spec }
+}
+
+/// The description to open, and the key if the repository is encrypted.
+pub fn split(spec: &StorageSpec) -> (StorageSpec, Option<Bytes>) {
+    let Some(location) = spec.location.strip_prefix(SCHEME) else { return (spec.clone(), None) };
+    let plain = StorageSpec { location: location.to_owned(), master_key: Bytes::new(), ..spec.clone() };
+    (plain, Some(spec.master_key.clone()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_comes_out_again_and_leaves_no_trace() {
+        let plain = StorageSpec { location: "s3://b/p".to_owned(), ..StorageSpec::default() };
+        assert_eq!(split(&plain), (plain.clone(), None));
+        assert_eq!(split(&attach(plain.clone(), b"key")), (plain, Some(Bytes::from("key"))));
+    }
+
+    #[tokio::test]
+    async fn a_description_with_a_key_opens_no_store() {
+        for brokers in [Vec::new(), vec!["127.0.0.1:1".to_owned()]] {
+            let spec = attach(StorageSpec { location: "/r".to_owned(), brokers, ..StorageSpec::default() }, b"key");
+            let error = crate::open(&spec, &crate::LocalAccess::default()).unwrap_err();
+            assert!(error.message().contains("master key"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Object Lock: what protects an object from deletion, and its form on the wire.
+
+use coffer_proto::v1;
+use coffer_stdx::Error;
+
+/// Who can lift a retention before it ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LockMode {
+    /// Accounts with `s3:BypassGovernanceRetention`. Coffer never uses that permission.
+    Governance,
+    /// Nobody.
+    Compliance,
+}
+
+/// The storage refuses to delete an object version before a given time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Retention {
+    /// Who can lift it.
+    pub mode: LockMode,
+    /// Milliseconds since 1970 UTC, by the storage's clock.
+    pub until_ms: u64,
+}
+
+/// The locks on the current version of an object.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LockState {
+    /// Still reported after it has expired.
+    pub retention: Option<Retention>,
+    /// A lock without an end. Coffer respects it but never sets it.
+    pub legal_hold: bool,
+}
+
+impl LockState {
+    /// Whether the object cannot be deleted at this time.
+    pub fn is_locked(&self, now_ms: u64) -> bool {
+        self.legal_hold || self.retention.is_some_and(|retention| retention.until_ms > now_ms)
+    }
+}
+
+pub(crate) fn unsupported(path: &str) -> Error {
+    Error::not_supported(format!("'{path}' is in a storage without Object Lock, which only S3 has"))
+}
+
+impl From<Retention> for v1::ObjectRetention {
+    fn from(retention: Retention) -> v1::ObjectRetention {
+        v1::ObjectRetention { compliance: retention.mode == LockMode::Compliance, until_ms: retention.until_ms }
+    }
+}
+
+impl From<v1::ObjectRetention> for Retention {
+    fn from(retention: v1::ObjectRetention) -> Retention {
+        let mode = if retention.compliance { LockMode::Compliance } else { LockMode::Governance };
+        Retention { mode, until_ms: retention.until_ms }
+    }
+}
+
+impl From<LockState> for v1::ObjectLocks {
+    fn from(state: LockState) -> v1::ObjectLocks {
+        v1::ObjectLocks { retention: state.retention.map(Into::into), legal_hold: state.legal_hold }
+    }
+}
+
+impl From<v1::ObjectLocks> for LockState {
+    fn from(state: v1::ObjectLocks) -> LockState {
+        LockState { retention: state.retention.map(Into::into), legal_hold: state.legal_hold }
+    }
+}
