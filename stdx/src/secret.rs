@@ -43,7 +43,7 @@ pub fn is_secret_key(key: &str) -> bool {
     // Also as people mistype it.
     ["secret", "passw", "pasw", "pwd", "access_key", "accesskey", "access.key", "token", "keytab", "private"]
         .iter()
-        .chain(&["encryption.key", "encryption-key", "account.key"])
+        .chain(&["passphr", "pasphr", "encryption.pas", "encryption.key", "encryption-key", "account.key"])
         .any(|part| key.contains(part))
 }
 
@@ -84,6 +84,7 @@ mod tests {
         {
             assert!(is_secret_key(key), "{key}");
         }
+        assert!(["encryption.passphrase", "encryption.key", "Passphrase"].into_iter().all(is_secret_key));
         for key in ["s3.endpoint", "AWS_REGION", "username", "use_path_style"] {
             assert!(!is_secret_key(key), "{key}");
         }
