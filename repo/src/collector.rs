@@ -8,6 +8,7 @@ use crate::garbage::Garbage;
 use crate::info::SnapshotInfo;
 use crate::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject};
 use crate::lease::{FoundLease, Remover};
+use crate::object_lock::Locked;
 use crate::objects::{PARALLEL, Stat, concurrently, unless_transient};
 use crate::repository::Repository;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -52,6 +53,8 @@ pub(crate) struct Collector<'a> {
     /// Infos whose packs were already taken out of the garbage.
     marked: BTreeSet<ObjectKey>,
     pub(crate) unreadable: BTreeMap<String, Unreadable>,
+    /// What the last sweep had to leave.
+    pub(crate) locked: Locked,
 }
 
 impl Scan {
@@ -88,8 +91,8 @@ impl Root {
 
 impl<'a> Collector<'a> {
     pub(crate) fn new(repository: &'a Repository, remover: &'a Remover) -> Collector<'a> {
-        let (roots, marked, unreadable) = Default::default();
-        Collector { repository, remover, clock: None, salvages: true, roots, marked, unreadable }
+        let (roots, marked, unreadable, locked) = Default::default();
+        Collector { repository, remover, clock: None, salvages: true, roots, marked, unreadable, locked }
     }
 
     pub(crate) async fn leases(&mut self) -> Result<Vec<FoundLease>> {
@@ -261,6 +264,7 @@ impl<'a> Collector<'a> {
     /// Deletes `garbage`, which was marked once already. Afterwards it holds what was deleted.
     pub(crate) async fn sweep(&mut self, garbage: &mut Garbage) -> Result<()> {
         let (repository, layout) = (self.repository, &self.repository.layout);
+        self.locked = repository.keep_locked(garbage, &mut self.clock).await?;
         let mut intents = Vec::new();
         if let Err(error) = self.confirm(garbage, &mut intents).await {
             // No delete was sent, so the intents can be withdrawn.

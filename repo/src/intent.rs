@@ -10,7 +10,7 @@ use crate::info::{parse_json, to_json_within};
 use crate::layout::{PackId, PackPrefix};
 use crate::objects::if_present;
 use crate::repository::Repository;
-use coffer_stdx::Result;
+use coffer_stdx::{ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -111,8 +111,11 @@ impl Repository {
 
     /// Empty if it was removed meanwhile. A damaged one counts as empty too, or it would stop all backups for good.
     async fn read_intent(&self, path: &str) -> Result<Intent> {
-        let Some(bytes) = if_present(self.read_small(path, MAX_INTENT_BYTES).await)? else {
-            return Ok(Intent::default());
+        let bytes = match if_present(self.read_small(path, MAX_INTENT_BYTES).await) {
+            Ok(None) => return Ok(Intent::default()),
+            // It failed decryption, and now fails the checksum.
+            Err(error) if error.kind() == ErrorKind::Corrupt => Default::default(),
+            read => read?.unwrap_or_default(),
         };
         if self.layout.intent(&Checksum::of(&bytes)) != path {
             tracing::warn!(path, "ignoring a deletion intent that does not match its checksum");

@@ -81,8 +81,15 @@ impl Repository {
         let mut found = Vec::new();
         for object in self.list_small(&self.layout.leases()).await? {
             let path = object.path;
-            let Some(bytes) = if_present(self.read_small(&path, MAX_LEASE_BYTES).await)? else { continue };
-            let content = parse_json::<StoredLease<Lease>>(&bytes, &path, FORMAT_VERSION).map(|stored| stored.lease);
+            let content = match if_present(self.read_small(&path, MAX_LEASE_BYTES).await) {
+                Ok(None) => continue,
+                Ok(Some(bytes)) => {
+                    parse_json::<StoredLease<Lease>>(&bytes, &path, FORMAT_VERSION).map(|stored| stored.lease)
+                }
+                // It failed decryption.
+                Err(error) if error.kind() == ErrorKind::Corrupt => Err(error),
+                Err(error) => return Err(error),
+            };
             let duration_ms = content.as_ref().map_or(UNREADABLE_LEASE_MS, |lease| lease.duration_ms);
             let ended = path.rsplit('/').next().is_some_and(|name| remover.ended_leases.contains(name));
             let remaining_ms = match ended || duration_ms == 0 {

@@ -1,6 +1,6 @@
 //! Bounded listings, reads and deletes that several repository operations share.
 
-use crate::layout::{PackId, PackPrefix};
+use crate::layout::{ObjectKind, PackId, PackPrefix};
 use crate::repository::Repository;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
@@ -115,6 +115,23 @@ impl Repository {
     }
 
     pub(crate) async fn delete(&self, path: String, recursive: bool) -> Result<()> {
-        self.store.delete(&path, recursive).await.context(|| format!("delete '{path}'"))
+        let doing = || format!("delete '{path}'");
+        if !self.purges {
+            return self.store.delete(&path, recursive).await.context(doing);
+        }
+        // Callers check the visible objects of a folder, so what stays in one is hidden already.
+        if self.store.purge(&path, recursive).await.context(doing)? == 0 || recursive {
+            return Ok(());
+        }
+        let object = self.layout.parse_snapshot_object(&path).map(|(_, object)| object);
+        if object.is_some_and(|object| object.kind != ObjectKind::Drop && !object.is_guard())
+            || self.layout.parse_pack(&path).is_some()
+        {
+            return Err(Error::conflict(format!(
+                "'{path}' is locked by S3 Object Lock: try again after the lock expires"
+            )));
+        }
+        // Leases and the like must disappear even if the bucket's default retention has locked them.
+        self.store.delete(&path, false).await.context(doing)
     }
 }

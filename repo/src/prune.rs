@@ -159,6 +159,10 @@ fn candidates(
 impl Repository {
     /// Deletes what no snapshot or running job needs. A dry run writes nothing and reports what would be deleted.
     pub async fn prune(&self, remover: &Remover, dry_run: bool) -> Result<PruneReport> {
+        self.lock_aware().await?.prune_unlocked(remover, dry_run).await
+    }
+
+    async fn prune_unlocked(&self, remover: &Remover, dry_run: bool) -> Result<PruneReport> {
         let mut collector = Collector::new(self, remover);
         (collector.salvages, collector.clock) = (false, dry_run.then_some(remover.now_ms));
         let now_ms = self.store_time(&mut collector.clock).await?;
@@ -180,9 +184,11 @@ impl Repository {
             // Markers and expired leases show the next run that the packs kept now belong to jobs that are over.
             garbage.objects.clear();
         }
-        if !dry_run {
+        if dry_run {
+            collector.locked = self.keep_locked(&mut garbage, &mut collector.clock).await?;
+        } else {
             collector.sweep(&mut garbage).await?;
-            if collector.unreadable.is_empty() {
+            if collector.unreadable.is_empty() && collector.locked.len() == 0 {
                 self.remove_expired_leases(&mut collector, &scan).await?;
             }
         }
@@ -191,6 +197,13 @@ impl Repository {
         }
         for orphan in orphans.iter().filter(|orphan| garbage.has_object(&orphan.snapshot, &orphan.object)) {
             items.add(self.layout.snapshot_folder(orphan.snapshot.label()), UNREFERENCED, orphan.stat.bytes);
+        }
+        for (pack, bytes, lock) in &collector.locked.packs {
+            items.add(self.layout.job_packs(&pack.prefix()), lock, *bytes);
+        }
+        for (id, object, lock) in &collector.locked.objects {
+            let bytes = scan.snapshots.get(id).and_then(|objects| objects.get(object)).map_or(0, |stat| stat.bytes);
+            items.add(self.layout.snapshot_folder(id.label()), lock, bytes);
         }
         Ok(PruneReport { items: items.0.into_values().collect(), problems: collector.problems() })
     }

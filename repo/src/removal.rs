@@ -36,8 +36,17 @@ impl Repository {
     }
 
     /// Removes a snapshot and everything that only it references. Also returns warnings about packs that were kept because
-    /// another snapshot is unreadable. `Conflict` if the snapshot is held or in use. Repeat it after a failure.
+    /// another snapshot is unreadable. `Conflict` if the snapshot is held, locked or in use. Repeat it after a failure.
     pub async fn drop_snapshot(
+        &self,
+        snapshot: &SnapshotId,
+        remover: &Remover,
+        in_use: InUse<'_>,
+    ) -> Result<(Removed, Vec<String>)> {
+        self.lock_aware().await?.drop_unlocked(snapshot, remover, in_use).await
+    }
+
+    async fn drop_unlocked(
         &self,
         snapshot: &SnapshotId,
         remover: &Remover,
@@ -70,16 +79,25 @@ impl Repository {
             collector.mark(&scan, &mut garbage).await?;
         }
         collector.sweep(&mut garbage).await?;
-        Ok((Removed { shared_packs: packs - garbage.packs.len() }, collector.problems()))
+        let (mut warnings, locked) = (collector.problems(), &collector.locked);
+        if locked.len() > 0 {
+            warnings.push(format!(
+                "{} objects of snapshot {snapshot} are still locked by S3 Object Lock. PRUNE REPOSITORY lists them, and \
+                 deletes them after their locks expire",
+                locked.len()
+            ));
+        }
+        Ok((Removed { shared_packs: packs - garbage.packs.len() - locked.packs.len() }, warnings))
     }
 
     /// Drops a snapshot but leaves its objects to [`Repository::prune`], which frees those of many snapshots in one pass.
     pub async fn expire_snapshot(&self, snapshot: &SnapshotId, remover: &Remover, in_use: InUse<'_>) -> Result<()> {
         let folder = self.survey(snapshot).await?;
         let owned = owned_by(snapshot, &folder, remover.now_ms)?;
-        let mut collector = Collector::new(self, remover);
-        self.check_unprotected(snapshot, &owned, &mut collector).await?;
-        self.unlink(snapshot, &owned, &mut collector, in_use).await.map(drop)
+        let repository = self.lock_aware().await?;
+        let mut collector = Collector::new(&repository, remover);
+        repository.check_unprotected(snapshot, &owned, &mut collector).await?;
+        repository.unlink(snapshot, &owned, &mut collector, in_use).await.map(drop)
     }
 
     /// A job's objects except its infos, and all packs of the jobs that it shares packs with.
@@ -127,6 +145,11 @@ impl Repository {
             return Err(Error::conflict(format!(
                 "snapshot {id} is on hold. Release it first with ALTER SNAPSHOT ... SET (\"hold\" = \"false\")"
             )));
+        }
+        for info in owned.infos() {
+            if let Some(lock) = self.lock_on(&self.layout.path_of(id, info), &mut collector.clock).await? {
+                return Err(Error::conflict(format!("snapshot {id} is {lock}. It can be dropped after the lock ends")));
+            }
         }
         check_not_leased(id, &owned.jobs, &collector.leases().await?)
     }

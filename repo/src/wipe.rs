@@ -1,8 +1,9 @@
 //! Deletes a whole repository, for `delete_if_exists`.
 
+use crate::crypto::Credential;
 use crate::layout::{SnapshotId, SnapshotObject};
-use crate::repository::Repository;
-use coffer_stdx::error::Context;
+use crate::repository::{Repository, Traces};
+use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::Store;
 use futures::FutureExt;
@@ -12,7 +13,26 @@ impl Repository {
     /// Deletes the folder of the repository `remote_name`, which the caller knows as `local_name`. Deletes nothing if a
     /// snapshot in it is on hold, was made under another name or cannot be read. Idempotent.
     pub async fn wipe(store: Arc<dyn Store>, remote_name: &str, local_name: &str) -> Result<()> {
-        let repository = Repository::with_defaults(store, remote_name, 0)?;
+        Repository::wipe_with(store, remote_name, local_name, &Credential::None).await
+    }
+
+    /// Like [`Repository::wipe`]. An encrypted repository is deleted only with its key, and a locked one not at all.
+    pub async fn wipe_with(
+        store: Arc<dyn Store>,
+        remote_name: &str,
+        local_name: &str,
+        credential: &Credential,
+    ) -> Result<()> {
+        let mut repository = Repository::with_defaults(Arc::clone(&store), remote_name, 0)?;
+        if repository.traces().await? == Traces::Encrypted {
+            repository = Repository::open_with(store, remote_name, credential).await?;
+        }
+        let repository = repository.lock_aware().await?;
+        let (folder, mut clock) = (repository.layout.root(), Some(now_ms()));
+        // It is locked as long as the newest snapshot.
+        if let Some(lock) = repository.lock_on(&repository.layout.repo_info(), &mut clock).await? {
+            return Err(Error::conflict(format!("'{folder}' was not deleted because it is {lock}")));
+        }
         let mut checks = Vec::new();
         let holds = repository.holds().await?;
         for (snapshot, info) in repository.all_infos().await? {
@@ -32,11 +52,10 @@ impl Repository {
             );
         }
         let infos = repository.gather(checks.into_iter()).await?;
-        let folder = repository.layout.root();
         tracing::warn!(%folder, snapshots = infos.len(), "deleting a repository");
         // Infos first, so that a crash leaves no snapshot that looks complete.
         repository.delete_all(infos).await?;
-        repository.store.delete(folder, true).await.context(|| format!("delete '{folder}'"))
+        repository.delete(folder.to_owned(), true).await
     }
 
     async fn check_made_under(&self, name: &str, snapshot: &SnapshotId, info: &SnapshotObject) -> Result<()> {

@@ -101,7 +101,7 @@ impl Repository {
         let infos = after.iter().map(|(other, _)| other).filter(|other| other.kind == ObjectKind::Info);
         if !infos.eq([&object]) || check_complete(info, &after).is_err() {
             let path = self.layout.snapshot_object(&info.label, &object.name());
-            self.store.delete(&path, false).await.context(|| format!("withdraw '{path}'"))?;
+            self.delete(path, false).await.context(|| format!("withdraw snapshot {snapshot}"))?;
             return Err(Error::unavailable(format!(
                 "snapshot {snapshot} was not found alone and whole after it was completed: another cluster writes this label, or \
                  the repository was unmounted"

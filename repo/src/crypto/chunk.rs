@@ -1,0 +1,102 @@
+//! The chunks of an encrypted object, and the stream that writes them.
+//!
+//! Every chunk repeats the salt and states its length, so a range read takes one request and depends on no other part of the
+//! object. The nonce is the chunk's index. The last chunk, and only that one, is shorter than [`PLAIN_BYTES`].
+
+use super::master::{MasterKey, random};
+use bytes::{Buf, Bytes};
+use coffer_stdx::{Error, Result};
+use coffer_store::ByteStream;
+use futures::{StreamExt, TryStreamExt, stream};
+use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
+
+/// How every chunk starts.
+pub(crate) const MAGIC: &[u8; 4] = b"CFRE";
+pub(super) const SALT_BYTES: usize = 24;
+/// Magic, plaintext length and salt. It is the chunk's associated data.
+pub(super) const HEADER_BYTES: usize = 8 + SALT_BYTES;
+pub(super) const TAG_BYTES: usize = 16;
+const OVERHEAD: u64 = (HEADER_BYTES + TAG_BYTES) as u64;
+/// A full chunk as stored. A power of two, so that broker messages and S3 parts hold whole chunks.
+pub(super) const STORED_BYTES: u64 = 64 << 10;
+/// The plaintext in a full chunk.
+pub(super) const PLAIN_BYTES: u64 = STORED_BYTES - OVERHEAD;
+/// Chunks are handed on in buffers of up to this size, which is one broker message.
+pub(super) const BATCH_BYTES: usize = 512 << 10;
+
+pub(super) fn stored_size(plain: u64) -> u64 {
+    plain.saturating_add((plain / PLAIN_BYTES + 1) * OVERHEAD)
+}
+
+/// 0 for a size that no encrypted object has. No object of a repository is empty, so that never passes a size check.
+pub(super) fn plain_size(stored: u64) -> u64 {
+    (stored % STORED_BYTES).checked_sub(OVERHEAD).map_or(0, |last| stored / STORED_BYTES * PLAIN_BYTES + last)
+}
+
+pub(super) fn nonce(index: u64) -> Nonce {
+    let mut nonce = [0; NONCE_LEN];
+    nonce[..8].copy_from_slice(&index.to_le_bytes());
+    Nonce::assume_unique_for_key(nonce)
+}
+
+/// Encrypts `body` under a fresh salt. Each byte is copied once, into the buffer where it is encrypted in place.
+pub(super) fn encrypt(
+    master: &MasterKey,
+    path: &str,
+    body: ByteStream,
+    length_hint: Option<u64>,
+) -> Result<ByteStream> {
+    let salt = random()?;
+    let capacity = length_hint.map_or(u64::MAX, stored_size).min(BATCH_BYTES as u64) as usize;
+    let key = master.object_key(&salt, path)?;
+    let writing = Writing { key, salt, body, input: Bytes::new(), index: 0, capacity, ended: false };
+    Ok(stream::try_unfold(writing, Writing::next).boxed())
+}
+
+struct Writing {
+    key: LessSafeKey,
+    salt: [u8; SALT_BYTES],
+    body: ByteStream,
+    /// Read from `body` and not yet in a chunk.
+    input: Bytes,
+    index: u64,
+    capacity: usize,
+    ended: bool,
+}
+
+impl Writing {
+    async fn next(mut self) -> Result<Option<(Bytes, Writing)>> {
+        if self.ended {
+            return Ok(None);
+        }
+        let mut batch = Vec::with_capacity(self.capacity);
+        while !self.ended && batch.len() < BATCH_BYTES {
+            self.append_chunk(&mut batch).await?;
+        }
+        Ok(Some((batch.into(), self)))
+    }
+
+    async fn append_chunk(&mut self, batch: &mut Vec<u8>) -> Result<()> {
+        let start = batch.len();
+        batch.extend_from_slice(&[0; HEADER_BYTES]);
+        let full = batch.len() + PLAIN_BYTES as usize;
+        while batch.len() < full && !self.ended {
+            if self.input.is_empty() {
+                let more = self.body.try_next().await?;
+                self.ended = more.is_none();
+                self.input = more.unwrap_or_default();
+            }
+            let count = self.input.len().min(full - batch.len());
+            batch.extend_from_slice(&self.input[..count]);
+            self.input.advance(count);
+        }
+        let (header, text) = batch[start..].split_at_mut(HEADER_BYTES);
+        header[..4].copy_from_slice(MAGIC);
+        header[4..8].copy_from_slice(&(text.len() as u32).to_le_bytes());
+        header[8..].copy_from_slice(&self.salt);
+        let tag = self.key.seal_in_place_separate_tag(nonce(self.index), Aad::from(&*header), text);
+        batch.extend_from_slice(tag.map_err(|_| Error::bug("AES-256-GCM refused a chunk"))?.as_ref());
+        self.index += 1;
+        Ok(())
+    }
+}
