@@ -2,7 +2,7 @@
 
 use super::tests::{compaction, merge_once};
 use crate::scan::read::Scan;
-use crate::tablet::run::{Origin, columns_of};
+use crate::tablet::pinned::Pinned;
 use crate::tablet::testing::{batch, load, schema};
 use crate::tablet::{Tablet, TabletStore};
 use arrow::array::{ArrayRef, Int32Array, RecordBatch, StringArray};
@@ -63,8 +63,8 @@ fn changed(schema: &Schema, change: impl FnOnce(&mut Schema)) -> Schema {
 
 fn files(tablet: &Arc<Tablet>, store: &Arc<TabletStore>) -> Vec<Vec<String>> {
     let (meta, pin) = tablet.hold();
-    let origin = Origin::Tablet { store: store.clone(), pin: Arc::new(pin) };
-    meta.files().map(|file| columns_of(&origin, file).unwrap()).collect()
+    let origin = Pinned::origin(store, pin);
+    meta.files().map(|file| coffer_rowset::columns_of(&*origin, file).unwrap()).collect()
 }
 
 #[test]

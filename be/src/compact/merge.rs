@@ -11,10 +11,9 @@ use super::policy::{self, Size};
 use super::{Claimed, Compaction, segment};
 use crate::sync;
 use crate::tablet::layout::meta_file;
-use crate::tablet::rows::ReadPlan;
-use crate::tablet::rowset::FileWriter;
-use crate::tablet::run::{Origin, columns_of};
+use crate::tablet::pinned::Pinned;
 use crate::tablet::{DataFile, Rowset, Tablet, TabletMeta};
+use coffer_rowset::{FileWriter, Origin, ReadPlan, columns_of};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_table::Schema;
@@ -63,7 +62,7 @@ pub(super) fn chosen_by(
         let (disk, mib) = (tablet.disk().root().display(), bytes >> 20);
         return Err(Error::no_space(format!("a merge needs {mib} MiB in data directory {disk}: free or add space")));
     }
-    let origin = Origin::Tablet { store: compaction.store.clone(), pin: Arc::new(pin) };
+    let origin = Pinned::origin(&compaction.store, pin);
     let output = write(compaction, &tablet, (&meta, origin), &inputs)?;
     let rowsets = inputs.len();
     install(compaction, &tablet, inputs, ((from, to), output))?;
@@ -119,7 +118,7 @@ fn remove(path: &Path) {
 
 /// The columns that one of the inputs has. Others stay what they are in older files, so that a file has no column that came
 /// after its last version: a backup of that version may be restored where a column of that name is another one.
-fn present(meta: &TabletMeta, origin: &Origin, inputs: &[Rowset]) -> Result<Schema> {
+fn present(meta: &TabletMeta, origin: &dyn Origin, inputs: &[Rowset]) -> Result<Schema> {
     let mut schema = meta.schema.clone();
     if schema.past.columns.values().all(|past| past.added.is_none()) {
         return Ok(schema);
@@ -138,16 +137,16 @@ fn present(meta: &TabletMeta, origin: &Origin, inputs: &[Rowset]) -> Result<Sche
 fn write(
     compaction: &Compaction,
     tablet: &Arc<Tablet>,
-    (meta, origin): (&TabletMeta, Origin),
+    (meta, origin): (&TabletMeta, Arc<dyn Origin>),
     inputs: &[Rowset],
 ) -> Result<Option<Unnamed>> {
     let rows: u64 = inputs.iter().map(|rowset| rowset.rows).sum();
     if rows == 0 {
         return Ok(None);
     }
-    let meta = &TabletMeta { schema: present(meta, &origin, inputs)?, ..meta.clone() };
+    let meta = &TabletMeta { schema: present(meta, &*origin, inputs)?, ..meta.clone() };
     let columns: Vec<usize> = (0..meta.schema.columns.len()).collect();
-    let plan = ReadPlan::new(origin, meta, (&columns, meta.schema.arrow()), None)?;
+    let plan = ReadPlan::new(origin, (&meta.schema, &meta.deletes), (&columns, meta.schema.arrow()), None)?;
     let mut writer = FileWriter::create(&tablet.dir(), &meta.schema)?;
     let path = writer.path().to_owned();
     let mut pace = Pace::new(compaction, inputs, rows);

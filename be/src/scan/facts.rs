@@ -1,12 +1,12 @@
 //! What is known of tablets without reading their rows: how many there are, and the least and greatest values that the ends
 //! of the files tell. Frontends plan with it, and answer count, min and max from it where it is exact.
 
-use crate::tablet::condition::{Extent, Value};
 use crate::tablet::meta::{DataFile, FIRST_VERSION};
 use crate::tablet::rows::counts_are_exact;
 use crate::tablet::rowset::from_parquet;
 use crate::tablet::{Tablet, TabletMeta, TabletStore};
 use coffer_proto::v1;
+use coffer_rowset::condition::{Extent, Value};
 use coffer_stdx::Result;
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use std::sync::Arc;

@@ -1,16 +1,17 @@
 //! The rows of tablets at exact versions, only the columns asked for, in an order that another replica can go on with
-//! (see `tablet::rows`).
+//! (see `coffer_rowset::rows`).
 
-use crate::tablet::condition::Condition;
 use crate::tablet::meta::FIRST_VERSION;
-use crate::tablet::rows::{ReadPlan, RowReader, counts_are_exact, ranges, within};
+use crate::tablet::pinned::Pinned;
+use crate::tablet::rows::{counts_are_exact, ranges, within};
 use crate::tablet::rowset::from_arrow;
-use crate::tablet::run::Origin;
 use crate::tablet::{TabletMeta, TabletStore};
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DECIMAL64_MAX_PRECISION, DataType, Field, Schema as ArrowSchema, SchemaRef};
 use coffer_proto::scan::{CONDITION, LAYOUT, format_layout, parse_layout};
 use coffer_proto::v1;
+use coffer_rowset::condition::Condition;
+use coffer_rowset::{Origin, ReadPlan, RowReader};
 use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 use std::collections::{HashMap, VecDeque};
@@ -36,7 +37,7 @@ pub struct Scan {
 /// A tablet to read; its files stay meanwhile.
 #[derive(Debug)]
 struct Wanted {
-    origin: Origin,
+    origin: Arc<dyn Origin>,
     meta: TabletMeta,
     /// By position in its schema.
     columns: Vec<usize>,
@@ -82,7 +83,7 @@ impl Scan {
                 schema = Some(projected(&meta, &columns, ticket.narrow && !is_changed));
             }
             let condition = ticket.condition.as_ref().map(|wanted| Condition::new(wanted, &meta.schema).map(Arc::new));
-            let origin = Origin::Tablet { store: store.clone(), pin: Arc::new(pin) };
+            let origin = Pinned::origin(store, pin);
             tablets.push_back(Wanted { origin, meta, columns, condition: condition.transpose()? });
         }
         let mut schema = schema.unwrap_or_else(ArrowSchema::empty);
@@ -127,9 +128,10 @@ impl Scan {
                 self.counted = meta.rows();
                 continue;
             }
-            let plan = ReadPlan::new(origin, &meta, (&columns, self.schema.clone()), condition)?;
+            let plan =
+                ReadPlan::new(origin, (&meta.schema, &meta.deletes), (&columns, self.schema.clone()), condition)?;
             let plan = plan.limited(usize::try_from(self.left).ok());
-            self.open = Some(plan.read(&meta, self.layout.as_deref()));
+            self.open = Some(plan.read(&meta.rowsets, self.layout.as_deref()));
         }
         Ok(None)
     }

@@ -4,12 +4,11 @@
 //! is still temporary, so after a crash the tablet is downloaded again.
 
 use crate::tablet::meta::{Rowset, TabletMeta};
-use crate::tablet::rows::ReadPlan;
-use crate::tablet::rowset::FileWriter;
-use crate::tablet::run::Origin;
+use coffer_rowset::{Directory, FileWriter, ReadPlan};
 use coffer_stdx::{Result, fsx};
 use coffer_table::Schema;
 use std::path::Path;
+use std::sync::Arc;
 
 /// Replaces the files of `meta` in `dir` and returns the new meta, which the caller makes durable with them.
 /// `check_cancelled` is called for every batch. Blocking.
@@ -20,7 +19,8 @@ pub(crate) fn convert(
     check_cancelled: impl Fn() -> Result<()>,
 ) -> Result<TabletMeta> {
     let columns: Vec<usize> = (0..meta.schema.columns.len()).collect();
-    let plan = ReadPlan::new(Origin::Downloaded(dir.to_owned()), meta, (&columns, meta.schema.arrow()), None)?;
+    let origin = Arc::new(Directory(dir.to_owned()));
+    let plan = ReadPlan::new(origin, (&meta.schema, &meta.deletes), (&columns, meta.schema.arrow()), None)?;
     // The stages of a widened SUM can only be added up over the whole tablet.
     let group = if meta.schema.has_widened_sums() { usize::MAX } else { 1 };
     let mut rowsets = Vec::new();

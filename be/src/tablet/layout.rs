@@ -27,7 +27,7 @@ pub const REPLACED: &str = "replaced";
 /// Names the file of a tablet that turned out to have other bytes than were written.
 pub const BAD: &str = "bad";
 /// Ending of a file of rows.
-pub const ROWS_SUFFIX: &str = "parquet";
+pub const ROWS_SUFFIX: &str = coffer_rowset::write::ROWS_SUFFIX;
 
 /// Builds the paths of one data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]

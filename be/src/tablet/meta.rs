@@ -7,6 +7,7 @@
 //! A file that does not check out is Corrupt; one of a newer format is refused by name. The file is only ever replaced
 //! as a whole, so a crash leaves the old content or the new.
 
+pub use coffer_rowset::{DataFile, Deletion, Rowset};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_table::{Predicate, Schema};
@@ -43,52 +44,6 @@ pub struct TabletMeta {
     /// Versions that compaction does not merge with later ones. Advisory: losing them only makes a backup larger.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub boundaries: Vec<u64>,
-}
-
-/// A DELETE: rows of rowsets that end before its version and match are gone.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deletion {
-    /// The version it made.
-    pub version: u64,
-    /// Which rows.
-    pub predicate: Predicate,
-}
-
-/// The rows of a run of versions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rowset {
-    /// First version.
-    pub from: u64,
-    /// Last version.
-    pub to: u64,
-    /// Rows in all files.
-    pub rows: u64,
-    /// Files, each sorted by the key columns; none for versions without rows.
-    pub files: Vec<DataFile>,
-    /// Without files, but there were rows: DELETEs among its versions took them all. Only its last version is empty for
-    /// certain.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub emptied: bool,
-}
-
-impl Rowset {
-    /// Whether none of its versions added a row, so that it can be cut at any of them.
-    fn is_vacant(&self) -> bool {
-        self.files.is_empty() && !self.emptied
-    }
-}
-
-/// One immutable Parquet file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DataFile {
-    /// Name in the tablet's directory.
-    pub name: String,
-    /// Length.
-    pub bytes: u64,
-    /// Rows.
-    pub rows: u64,
-    /// BLAKE3 of the bytes, hexadecimal; computed while they were written.
-    pub blake3: String,
 }
 
 impl TabletMeta {

@@ -1,6 +1,5 @@
 //! Tablets at rest: paths, descriptions, files of rows, and everything that changes them durably.
 
-pub(crate) mod condition;
 pub(crate) mod convert;
 mod copies;
 mod disk;
@@ -8,11 +7,10 @@ mod disks;
 mod history;
 pub mod layout;
 pub mod meta;
+pub(crate) mod pinned;
 mod publish;
 pub(crate) mod replace;
 pub(crate) mod rows;
-pub mod rowset;
-pub(crate) mod run;
 mod staging;
 mod store;
 #[allow(clippy::module_inception, reason = "the noun of this folder")]
@@ -24,6 +22,7 @@ mod tests;
 mod trash;
 mod writer;
 
+pub use coffer_rowset::write as rowset;
 pub use disk::Disk;
 pub(crate) use disk::Promise;
 pub use meta::{DataFile, Deletion, Rowset, TabletMeta};

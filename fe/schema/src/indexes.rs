@@ -6,6 +6,7 @@
 
 use crate::properties::BLOOM_FILTER_COLUMNS;
 use crate::text::quoted;
+use coffer_ddl::properties::INDEX_PREFIX as PREFIX;
 use coffer_fe_meta::error::{Error, Result, number};
 use coffer_fe_meta::limits;
 use coffer_fe_sql::ast::{Index, Properties};
@@ -13,8 +14,7 @@ use coffer_mysql::quote_identifier;
 use coffer_table::Schema;
 use std::collections::BTreeMap;
 
-/// How the keys begin; no property that a statement may give does.
-const PREFIX: &str = "index:";
+pub use coffer_ddl::properties::index_definitions;
 
 /// The definitions as properties of the table, in their order.
 pub fn kept(indexes: &[Index], schema: &Schema) -> Result<Properties> {
@@ -60,12 +60,6 @@ fn written(index: &Index) -> String {
         out.push_str(&format!(" COMMENT {}", quoted(&index.comment)));
     }
     out
-}
-
-/// The definitions in a table's properties, and its other properties.
-pub fn index_definitions(properties: &BTreeMap<String, String>) -> (Vec<&str>, Vec<(&String, &String)>) {
-    let (indexes, others): (Vec<_>, Vec<_>) = properties.iter().partition(|(key, _)| key.starts_with(PREFIX));
-    (indexes.into_iter().map(|(_, written)| written.as_str()).collect(), others)
 }
 
 /// The definitions, each with the key of its property.

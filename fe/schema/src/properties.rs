@@ -5,19 +5,14 @@
 //! other key is refused by name.
 
 use crate::ignored_properties::{self, Shape};
+use coffer_ddl::properties::DEFAULT_TAG;
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
 use coffer_fe_sql::ast::Properties;
 use coffer_table::{Model, Schema};
 
-/// Replicas per tablet.
-pub const REPLICATION_NUM: &str = "replication_num";
-/// The same in the form with tags.
-pub const REPLICATION_ALLOCATION: &str = "replication_allocation";
-/// The table was made with BUCKETS AUTO: its buckets are the default of that time.
-pub const AUTO_BUCKET: &str = "_auto_bucket";
-const DEFAULT_TAG: &str = "tag.location.default";
+pub use coffer_ddl::properties::{AUTO_BUCKET, REPLICATION_ALLOCATION, REPLICATION_NUM, show_allocation};
 /// The group of tables that share their placement.
 pub use coffer_fe_meta::catalog::table::COLOCATE_WITH;
 const DYNAMIC: &str = "dynamic_partition.";
@@ -241,11 +236,6 @@ fn allocation(value: &str) -> Result<u32> {
         )));
     }
     replication_num(number)
-}
-
-/// A number of replicas in the form with tags, for SHOW.
-pub fn show_allocation(replicas: u32) -> String {
-    format!("{DEFAULT_TAG}: {replicas}")
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! How SHOW prints times, sizes and shares. Pure.
 
+pub use coffer_ddl::properties::quoted;
 use coffer_table::calendar;
 
 /// What stands for a time that has not come or a thing that is not there: text, as operators' scripts expect, not SQL NULL.
@@ -31,11 +32,6 @@ pub fn size(bytes: u64) -> String {
 pub fn share(part: u64, whole: u64) -> String {
     let share = if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 };
     format!("{share:.2} %")
-}
-
-/// A text in double quotes, as properties and partition values are written.
-pub fn quoted(value: &str) -> String {
-    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
 }
 
 #[cfg(test)]

@@ -15,7 +15,6 @@ use coffer_fe_meta::limits;
 use coffer_fe_meta::state::State;
 use coffer_fe_query::{Described, view_reads};
 use coffer_fe_sql::ast::{CreateView, ObjectName};
-use coffer_mysql::{quote, quote_identifier};
 use coffer_proto::ids::TableId;
 use coffer_stdx::time::now_ms;
 use coffer_table::Column;
@@ -116,16 +115,7 @@ pub(super) async fn drop(context: &Context, session: &Session, name: &ObjectName
 
 /// A statement that makes the view again.
 pub(super) fn statement(view: &View) -> String {
-    let columns: Vec<String> = view
-        .columns
-        .iter()
-        .map(|column| {
-            let name = quote_identifier(&column.name);
-            if column.comment.is_empty() { name } else { format!("{name} COMMENT {}", quote(&column.comment)) }
-        })
-        .collect();
-    let comment = if view.comment.is_empty() { String::new() } else { format!(" COMMENT {}", quote(&view.comment)) };
-    format!("CREATE VIEW {} ({}){comment} AS {}", quote_identifier(&view.name), columns.join(", "), view.query)
+    coffer_ddl::create_view(&view.name, &view.columns, &view.comment, &view.query)
 }
 
 const CREATE_COLUMNS: [&str; 4] = ["View", "Create View", "character_set_client", "collation_connection"];

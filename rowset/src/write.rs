@@ -4,8 +4,7 @@
 //! names it, and whoever writes that file first makes this one durable.
 
 use crate::limits::{PAGE_BYTES, ROW_GROUP_BYTES, ROW_GROUP_ROWS};
-use crate::tablet::layout::ROWS_SUFFIX;
-use crate::tablet::meta::DataFile;
+use crate::meta::DataFile;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use coffer_stdx::error::Context;
@@ -19,6 +18,9 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
+
+/// The extension of the files.
+pub const ROWS_SUFFIX: &str = "parquet";
 
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
@@ -39,7 +41,7 @@ pub fn write_rows(dir: &Path, schema: &Schema, batches: Vec<RecordBatch>) -> Res
 }
 
 /// Writes one file, batch by batch. Dropped before [`FileWriter::finish`], it leaves a file that no meta names.
-pub(crate) struct FileWriter {
+pub struct FileWriter {
     name: String,
     path: PathBuf,
     writer: ArrowWriter<Hashing<BufWriter<File>>>,
@@ -48,7 +50,7 @@ pub(crate) struct FileWriter {
 
 impl FileWriter {
     /// A new file in `dir`.
-    pub(crate) fn create(dir: &Path, schema: &Schema) -> Result<FileWriter> {
+    pub fn create(dir: &Path, schema: &Schema) -> Result<FileWriter> {
         let name = format!("{}.{ROWS_SUFFIX}", uuid::Uuid::new_v4().simple());
         let path = dir.join(&name);
         let create = || {
@@ -62,12 +64,17 @@ impl FileWriter {
     }
 
     /// Where it is.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// More rows, in key order.
-    pub(crate) fn write(&mut self, batch: &RecordBatch) -> Result<()> {
+    /// Bytes of the row groups that are complete.
+    pub fn bytes(&self) -> u64 {
+        self.writer.bytes_written() as u64
+    }
+
+    /// More rows. Those of a tablet's file must be in key order.
+    pub fn write(&mut self, batch: &RecordBatch) -> Result<()> {
         let mut write = || -> Result<()> {
             self.writer.write(batch).map_err(from_parquet)?;
             if self.writer.memory_size() > ROW_GROUP_BYTES {
@@ -80,7 +87,7 @@ impl FileWriter {
     }
 
     /// All rows were given.
-    pub(crate) fn finish(self) -> Result<DataFile> {
+    pub fn finish(self) -> Result<DataFile> {
         let FileWriter { name, path, writer, rows } = self;
         let finish = || -> Result<DataFile> {
             let mut output = writer.into_inner().map_err(from_parquet)?;
@@ -126,7 +133,7 @@ impl<W: Write> Write for Hashing<W> {
 }
 
 /// A Parquet error as ours: I/O keeps its kind, everything else is Corrupt.
-pub(crate) fn from_parquet(error: ParquetError) -> Error {
+pub fn from_parquet(error: ParquetError) -> Error {
     match error {
         ParquetError::External(cause) => match cause.downcast::<std::io::Error>() {
             Ok(io) => Error::from(*io),
@@ -137,14 +144,14 @@ pub(crate) fn from_parquet(error: ParquetError) -> Error {
 }
 
 /// An Arrow error on batches that we made: a defect.
-pub(crate) fn from_arrow(error: arrow::error::ArrowError) -> Error {
+pub fn from_arrow(error: arrow::error::ArrowError) -> Error {
     Error::bug(format!("arrow: {error}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tablet::testing::{batch, schema};
+    use crate::testing::{batch, schema};
     use arrow::array::AsArray;
     use arrow::datatypes::Int32Type;
     use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;

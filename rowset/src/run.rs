@@ -3,23 +3,18 @@
 //!
 //! Files have the columns that their table had when they were written. A column that came later is constant in them; one
 //! whose type was widened is converted as it is read. A condition on such a column is applied afterwards.
-//!
-//! A file is compared with its checksum before it is read for the first time, and now and then later. When reading fails,
-//! it is compared once more: only when it is gone or its checksum differs is the tablet bad. A disk or memory that fails
-//! for a moment fails this read alone.
 
+use crate::condition::{Condition, Extent};
 use crate::limits::SCAN_BATCH_ROWS;
-use crate::tablet::condition::{Condition, Extent};
-use crate::tablet::meta::DataFile;
-use crate::tablet::rowset::{from_arrow, from_parquet};
-use crate::tablet::store::TabletStore;
-use crate::tablet::tablet::Pin;
+use crate::meta::DataFile;
+use crate::origin::Origin;
+use crate::write::{from_arrow, from_parquet};
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch, take};
 use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
 use arrow::error::ArrowError;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use coffer_table::condition::Filter;
 use coffer_table::widened_sum::WidenedSums;
 use coffer_table::{BatchBuilder, Column, Past, Schema};
@@ -30,29 +25,10 @@ use parquet::arrow::arrow_reader::{
 };
 use std::collections::VecDeque;
 use std::fs::File;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Fewest rows of a batch, however long they are.
 const MIN_BATCH_ROWS: usize = 64;
-
-/// Where files are read.
-#[derive(Debug, Clone)]
-pub(crate) enum Origin {
-    /// A registered tablet. The pin keeps its files.
-    Tablet { store: Arc<TabletStore>, pin: Arc<Pin> },
-    /// A directory whose files were verified as they were downloaded.
-    Downloaded(PathBuf),
-}
-
-impl Origin {
-    fn open(&self, file: &DataFile) -> Result<File> {
-        match self {
-            Origin::Tablet { pin, .. } => pin.tablet().open_verified(file),
-            Origin::Downloaded(dir) => Ok(File::open(dir.join(&file.name))?),
-        }
-    }
-}
 
 /// How much is read.
 #[derive(Debug, Clone, Copy)]
@@ -65,7 +41,7 @@ pub(crate) struct Bounds {
 
 /// A file, opened when the first batch is wanted.
 pub(crate) struct Run {
-    origin: Origin,
+    origin: Arc<dyn Origin>,
     file: DataFile,
     table: Arc<Schema>,
     schema: SchemaRef,
@@ -128,7 +104,7 @@ impl std::fmt::Debug for Run {
 impl Run {
     /// The columns of `schema`, in its order. They are columns of `table`.
     pub(crate) fn new(
-        origin: &Origin,
+        origin: &Arc<dyn Origin>,
         file: DataFile,
         (table, schema): (&Arc<Schema>, SchemaRef),
         bounds: Bounds,
@@ -167,7 +143,7 @@ impl Run {
             Some(open) => open,
             None => {
                 let wanted = (&*self.table, &self.schema, self.condition.as_ref());
-                let opened = OpenFile::new(&self.origin, &self.file, wanted, self.bounds);
+                let opened = OpenFile::new(&*self.origin, &self.file, wanted, self.bounds);
                 self.open.insert(opened.context(|| format!("file {}", self.file.name))?)
             }
         };
@@ -194,26 +170,6 @@ impl Run {
         }
         self.filters.iter().try_fold(batch, |batch, filter| filter.keep(batch)).map(Some)
     }
-
-    /// A file that is gone or has other bytes than were written makes its tablet bad, unless the tablet was dropped or the
-    /// file replaced meanwhile.
-    fn judge(&self, error: Error) -> Error {
-        let Origin::Tablet { store, pin } = &self.origin else { return error };
-        let tablet = pin.tablet();
-        let mut verdict = error;
-        let doubtful = matches!(verdict.kind(), ErrorKind::Corrupt | ErrorKind::NotFound | ErrorKind::Unavailable);
-        if doubtful && store.tablet(tablet.id()).is_some_and(|now| Arc::ptr_eq(&now, tablet)) {
-            match tablet.verify(&self.file) {
-                Ok(()) => {}
-                Err(found) if matches!(found.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
-                    store.mark_file_bad(tablet, &self.file.name, found.message());
-                    verdict = Error::corrupt(found.message());
-                }
-                Err(found) => verdict = found,
-            }
-        }
-        Error::new(verdict.kind(), format!("tablet {}: {verdict}", tablet.id()))
-    }
 }
 
 impl Iterator for Run {
@@ -224,7 +180,7 @@ impl Iterator for Run {
         if self.ended {
             return None;
         }
-        let next = self.read().map_err(|error| self.judge(error)).transpose();
+        let next = self.read().map_err(|error| self.origin.failed(&self.file, error)).transpose();
         if !matches!(next, Some(Ok(_))) {
             self.ended = true;
             self.open = None;
@@ -264,7 +220,7 @@ fn constant(column: &Column, value: Option<&str>) -> Result<ArrayRef> {
 }
 
 /// The names of the columns that a file has.
-pub(crate) fn columns_of(origin: &Origin, file: &DataFile) -> Result<Vec<String>> {
+pub fn columns_of(origin: &dyn Origin, file: &DataFile) -> Result<Vec<String>> {
     let reader = origin.open(file)?;
     let builder = ParquetRecordBatchReaderBuilder::try_new(reader).map_err(from_parquet)?;
     Ok(builder.schema().fields().iter().map(|field| field.name().clone()).collect())
@@ -302,7 +258,7 @@ fn sources(
 
 impl OpenFile {
     fn new(
-        origin: &Origin,
+        origin: &dyn Origin,
         data: &DataFile,
         (table, schema, condition): (&Schema, &SchemaRef, Option<&Arc<Condition>>),
         bounds: Bounds,

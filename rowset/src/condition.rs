@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 /// A condition on some columns of a table.
 #[derive(Debug)]
-pub(crate) struct Condition {
+pub struct Condition {
     /// Those it reads, by position in the schema; the tree goes by their places here.
     columns: Vec<usize>,
     names: Vec<String>,
@@ -51,51 +51,54 @@ enum Node {
 
 /// A literal.
 #[derive(Debug, Clone)]
-pub(crate) enum Value {
+pub enum Value {
     /// As Arrow keeps it.
     Whole(i128),
+    /// FLOAT or DOUBLE.
     Real(f64),
+    /// CHAR, VARCHAR or STRING.
     Text(String),
 }
 
 /// What is known of the values of a column in a part of a file.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Extent {
+pub struct Extent {
     /// No value is below.
-    pub(crate) least: Option<Value>,
+    pub least: Option<Value>,
     /// No value is above.
-    pub(crate) greatest: Option<Value>,
-    pub(crate) nulls: Option<u64>,
+    pub greatest: Option<Value>,
+    /// The number of NULLs.
+    pub nulls: Option<u64>,
     /// With NULL.
-    pub(crate) rows: u64,
+    pub rows: u64,
 }
 
 impl Condition {
     /// Read the condition of a ticket; Invalid when it does not fit the schema.
-    pub(crate) fn new(wanted: &v1::ScanCondition, schema: &Schema) -> Result<Condition> {
+    pub fn new(wanted: &v1::ScanCondition, schema: &Schema) -> Result<Condition> {
         let mut condition = Condition { columns: Vec::new(), names: Vec::new(), root: Node::All(Vec::new()) };
         condition.root = condition.node(wanted, schema)?;
         Ok(condition)
     }
 
     /// The columns it reads, by position in the schema.
-    pub(crate) fn columns(&self) -> &[usize] {
+    pub fn columns(&self) -> &[usize] {
         &self.columns
     }
 
     /// Their names.
-    pub(crate) fn names(&self) -> Vec<&str> {
+    pub fn names(&self) -> Vec<&str> {
         self.names.iter().map(String::as_str).collect()
     }
 
     /// The rows it is true for. The arrays are those of [`Condition::columns`].
-    pub(crate) fn choose(&self, columns: &[ArrayRef], rows: usize) -> Result<BooleanArray, ArrowError> {
+    pub fn choose(&self, columns: &[ArrayRef], rows: usize) -> Result<BooleanArray, ArrowError> {
         let chosen = self.root.evaluate(columns, rows)?;
         Ok(if chosen.null_count() > 0 { prep_null_mask_filter(&chosen) } else { chosen })
     }
 
     /// Whether it may be true for a row of a part of a file. The extents are those of [`Condition::columns`].
-    pub(crate) fn may_hold(&self, extents: &[Extent]) -> bool {
+    pub fn may_hold(&self, extents: &[Extent]) -> bool {
         self.root.may_hold(extents)
     }
 
@@ -324,7 +327,7 @@ fn numbers(column: &ArrayRef, test: impl Fn(i128) -> bool) -> Result<BooleanBuff
 
 impl Extent {
     /// Of a column in one row group of a file.
-    pub(crate) fn of(chunk: &ColumnChunkMetaData) -> Extent {
+    pub fn of(chunk: &ColumnChunkMetaData) -> Extent {
         let Some(statistics) = chunk.statistics() else { return Extent::default() };
         let whole = |least: Option<i128>, greatest: Option<i128>| (least.map(Value::Whole), greatest.map(Value::Whole));
         let text =
@@ -345,7 +348,7 @@ impl Extent {
     }
 
     /// Of both parts together.
-    pub(crate) fn with(self, other: Extent) -> Extent {
+    pub fn with(self, other: Extent) -> Extent {
         let end = |a: Option<Value>, b: Option<Value>, wanted: Ordering| {
             let (a, b) = (a?, b?);
             Some(if b.order(&a)? == wanted { b } else { a })
@@ -384,7 +387,7 @@ impl Extent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tablet::testing::schema;
+    use crate::testing::schema;
     use arrow::array::Int32Array;
     use coffer_proto::v1::{ScanComparison, ScanCondition, ScanConditions, ScanKeys, ScanLike, ScanList, ScanValue};
 

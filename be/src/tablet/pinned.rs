@@ -1,0 +1,51 @@
+//! Opens the files of a registered tablet for reading.
+//!
+//! A file is compared with its checksum before it is read for the first time, and now and then later. When reading fails,
+//! it is compared once more: only when it is gone or its checksum differs is the tablet bad. A disk or memory that fails
+//! for a moment fails this read alone.
+
+use crate::tablet::store::TabletStore;
+use crate::tablet::tablet::Pin;
+use coffer_rowset::{DataFile, Origin};
+use coffer_stdx::{Error, ErrorKind, Result};
+use std::fs::File;
+use std::sync::Arc;
+
+/// A registered tablet. The pin keeps its files.
+#[derive(Debug)]
+pub(crate) struct Pinned {
+    store: Arc<TabletStore>,
+    pin: Pin,
+}
+
+impl Pinned {
+    pub(crate) fn origin(store: &Arc<TabletStore>, pin: Pin) -> Arc<dyn Origin> {
+        Arc::new(Pinned { store: store.clone(), pin })
+    }
+}
+
+impl Origin for Pinned {
+    fn open(&self, file: &DataFile) -> Result<File> {
+        self.pin.tablet().open_verified(file)
+    }
+
+    /// A file that is gone or has other bytes than were written makes its tablet bad, unless the tablet was dropped or the
+    /// file replaced meanwhile.
+    fn failed(&self, file: &DataFile, error: Error) -> Error {
+        let Pinned { store, pin } = self;
+        let tablet = pin.tablet();
+        let mut verdict = error;
+        let doubtful = matches!(verdict.kind(), ErrorKind::Corrupt | ErrorKind::NotFound | ErrorKind::Unavailable);
+        if doubtful && store.tablet(tablet.id()).is_some_and(|now| Arc::ptr_eq(&now, tablet)) {
+            match tablet.verify(file) {
+                Ok(()) => {}
+                Err(found) if matches!(found.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
+                    store.mark_file_bad(tablet, &file.name, found.message());
+                    verdict = Error::corrupt(found.message());
+                }
+                Err(found) => verdict = found,
+            }
+        }
+        Error::new(verdict.kind(), format!("tablet {}: {verdict}", tablet.id()))
+    }
+}

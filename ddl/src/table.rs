@@ -1,0 +1,145 @@
+//! CREATE TABLE.
+
+use crate::properties::{
+    AUTO_BUCKET, REPLICATION_ALLOCATION, REPLICATION_NUM, index_definitions, quoted, show_allocation,
+};
+use coffer_mysql::{quote, quote_identifier};
+use coffer_table::{Bound, Column, ColumnType, KeyRange, ListValue, Schema};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+/// The definition of a table, borrowed from the catalog or from a snapshot.
+#[derive(Debug)]
+pub struct Table<'a> {
+    /// Name.
+    pub name: &'a str,
+    /// Columns and key model.
+    pub schema: &'a Schema,
+    /// COMMENT.
+    pub comment: &'a str,
+    /// RANGE or LIST columns; empty when unpartitioned.
+    pub partition_columns: &'a [String],
+    /// LIST instead of RANGE.
+    pub list: bool,
+    /// The name and range of each partition; empty when unpartitioned.
+    pub partitions: Vec<(&'a str, &'a KeyRange)>,
+    /// HASH columns; empty for RANDOM.
+    pub bucket_columns: &'a [String],
+    /// Buckets of a new partition, if known.
+    pub buckets: Option<u32>,
+    /// Properties as stored, including index definitions.
+    pub properties: &'a BTreeMap<String, String>,
+}
+
+/// A statement that makes the same table again.
+pub fn create_table(table: &Table<'_>) -> String {
+    let mut out = format!("CREATE TABLE {} (\n", quote_identifier(table.name));
+    let (indexes, properties) = index_definitions(table.properties);
+    let mut lines: Vec<String> = table.schema.columns.iter().map(column_line).collect();
+    lines.extend(indexes.into_iter().map(|index| format!("  {index}")));
+    out.push_str(&lines.join(",\n"));
+    out.push_str("\n) ENGINE=OLAP");
+    let keys: Vec<&str> =
+        table.schema.columns.iter().filter(|column| column.key).map(|column| column.name.as_str()).collect();
+    if !keys.is_empty() {
+        let _ = write!(out, "\n{} KEY({})", table.schema.model, identifiers(&keys));
+    }
+    if !table.comment.is_empty() {
+        let _ = write!(out, "\nCOMMENT {}", quote(table.comment));
+    }
+    if !table.partition_columns.is_empty() {
+        out.push_str(&partitions(table));
+    }
+    match table.bucket_columns {
+        [] => out.push_str("\nDISTRIBUTED BY RANDOM"),
+        columns => {
+            let _ = write!(out, "\nDISTRIBUTED BY HASH({})", identifiers(columns));
+        }
+    }
+    if table.properties.get(AUTO_BUCKET).is_some_and(|auto| auto == "true") {
+        out.push_str(" BUCKETS AUTO");
+    } else if let Some(buckets) = table.buckets {
+        let _ = write!(out, " BUCKETS {buckets}");
+    }
+    // Replicas stand first, in the form with tags.
+    let replicas = table.properties.get(REPLICATION_NUM).and_then(|count| count.trim().parse().ok());
+    let replicas = replicas.map(|replicas| (REPLICATION_ALLOCATION.to_owned(), show_allocation(replicas)));
+    let others = properties.into_iter().filter(|(key, _)| ![REPLICATION_NUM, AUTO_BUCKET].contains(&key.as_str()));
+    let all = replicas.into_iter().chain(others.map(|(key, value)| (key.clone(), value.clone())));
+    let properties: Vec<String> = all.map(|(key, value)| format!("{} = {}", quoted(&key), quoted(&value))).collect();
+    let _ = write!(out, "\nPROPERTIES (\n{}\n);", properties.join(",\n"));
+    out
+}
+
+fn column_line(column: &Column) -> String {
+    let mut line = format!("  {} {}", quote_identifier(&column.name), column.kind);
+    if let Some(aggregate) = column.aggregate {
+        let _ = write!(line, " {aggregate}");
+    }
+    line.push_str(if column.nullable { " NULL" } else { " NOT NULL" });
+    if let Some(default) = &column.default {
+        let shown = if column.default_is_now() { default.clone() } else { quote(default) };
+        let _ = write!(line, " DEFAULT {shown}");
+    }
+    if !column.comment.is_empty() {
+        let _ = write!(line, " COMMENT {}", quote(&column.comment));
+    }
+    line
+}
+
+fn partitions(table: &Table<'_>) -> String {
+    let kinds: Vec<ColumnType> = table
+        .partition_columns
+        .iter()
+        .filter_map(|name| Some(table.schema.columns[table.schema.index_of(name)?].kind))
+        .collect();
+    let mut parts: Vec<(&KeyRange, String)> = table
+        .partitions
+        .iter()
+        .map(|(name, range)| (*range, format!("PARTITION {} VALUES {}", quote_identifier(name), values(range, &kinds))))
+        .collect();
+    parts.sort_by(|(left, _), (right, _)| left.lower.cmp(&right.lower));
+    let lines: Vec<String> = parts.into_iter().map(|(_, line)| line).collect();
+    let kind = if table.list { "LIST " } else { "RANGE" };
+    format!("\nPARTITION BY {kind}({})\n({})", identifiers(table.partition_columns), lines.join(",\n"))
+}
+
+/// A range from the smallest value on is written as LESS THAN, which reads back with the same lower bound: as ranges do not
+/// overlap, no other one ends below it.
+fn values(range: &KeyRange, kinds: &[ColumnType]) -> String {
+    if !range.list.is_empty() {
+        let value = |(value, kind): (&ListValue, &ColumnType)| match value {
+            ListValue::Null => "NULL".to_owned(),
+            value => quoted(&value.format(*kind)),
+        };
+        let keys = range.list.iter().map(|key| {
+            let values: Vec<String> = key.iter().zip(kinds).map(value).collect();
+            format!("({})", values.join(", "))
+        });
+        return format!("IN ({})", keys.collect::<Vec<_>>().join(", "));
+    }
+    let upper = bounds(&range.upper, kinds);
+    if range.lower.iter().all(|bound| *bound == Bound::Min) {
+        return format!("LESS THAN ({upper})");
+    }
+    format!("[({}), ({upper}))", bounds(&range.lower, kinds))
+}
+
+/// Values up to the last that is not the smallest: those left out are read back as that.
+fn bounds(bounds: &[Bound], kinds: &[ColumnType]) -> String {
+    let given = bounds.iter().rposition(|bound| *bound != Bound::Min).map_or(0, |last| last + 1);
+    let parts: Vec<String> = bounds[..given]
+        .iter()
+        .zip(kinds)
+        .map(|(bound, kind)| match bound {
+            Bound::Max => "MAXVALUE".to_owned(),
+            Bound::Min | Bound::Value(_) => quoted(&bound.format(*kind)),
+        })
+        .collect();
+    parts.join(", ")
+}
+
+fn identifiers<S: AsRef<str>>(names: &[S]) -> String {
+    let quoted: Vec<String> = names.iter().map(|name| quote_identifier(name.as_ref())).collect();
+    quoted.join(", ")
+}

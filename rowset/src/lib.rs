@@ -1,0 +1,18 @@
+//! The Parquet files of a tablet: writing them, and reading their final rows with column changes, DELETEs and key models
+//! applied (section 7 of `repo/FORMAT.md`). Backends use it for scans, compaction and restores, and `cofferctl` for exports.
+
+pub mod condition;
+pub mod limits;
+pub mod meta;
+pub mod origin;
+pub mod rows;
+mod run;
+#[cfg(test)]
+mod testing;
+pub mod write;
+
+pub use meta::{DataFile, Deletion, Rowset};
+pub use origin::{Directory, Origin};
+pub use rows::{ReadPlan, RowReader};
+pub use run::columns_of;
+pub use write::FileWriter;

@@ -1,0 +1,226 @@
+//! The rows of a tablet, in an order that does not depend on which replica is asked.
+//!
+//! AGGREGATE and UNIQUE KEY: all files are merged, in the order of the keys. DUPLICATE KEY: file after file. There the
+//! order depends on how far the rowsets have been merged by compaction, so a read that is to go on where one of another
+//! replica stopped names the ranges of versions that one had. A range that is one rowset here is read file after file; one
+//! that is still several is merged, which is what compaction would have made of it.
+//!
+//! Only the columns that are wanted are read; for a merge also the key. Rows that do not meet the condition of a scan are
+//! left out as they are read where nothing is merged, else afterwards: a merge needs all rows of a key.
+
+use crate::condition::Condition;
+use crate::limits::MERGE_BYTES;
+use crate::meta::{DataFile, Deletion, Rowset};
+use crate::origin::Origin;
+use crate::run::{Bounds, Run};
+use crate::write::from_arrow;
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::compute::{cast, filter_record_batch};
+use arrow::datatypes::SchemaRef;
+use coffer_stdx::Result;
+use coffer_table::Schema;
+use coffer_table::condition::Filter;
+use coffer_table::merge::{Merge, Shape};
+use coffer_table::widened_sum::WidenedSums;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// First and last version of a rowset.
+pub type Range = (u64, u64);
+
+/// Bytes of a batch of a read that merges nothing, about.
+const BATCH_BYTES: usize = 8 << 20;
+
+/// Rows being read.
+#[derive(Debug)]
+pub struct RowReader {
+    plan: ReadPlan,
+    parts: VecDeque<Part>,
+    open: Option<Open>,
+}
+
+/// What is wanted.
+#[derive(Debug, Clone)]
+pub struct ReadPlan {
+    origin: Arc<dyn Origin>,
+    table: Arc<Schema>,
+    /// What comes out.
+    wanted: SchemaRef,
+    /// The columns of a merge, and where the wanted ones are among them.
+    shape: Shape,
+    positions: Vec<usize>,
+    sums: Option<Arc<WidenedSums>>,
+    /// Which rows are wanted, and where the columns that tell are.
+    condition: Option<(Arc<Condition>, Vec<usize>)>,
+    /// DELETEs by version.
+    deletes: Vec<(u64, Arc<Filter>)>,
+    /// Rows wanted at most.
+    rows: Option<usize>,
+}
+
+/// A file, and the last version of its rowset.
+type Piece = (DataFile, u64);
+
+#[derive(Debug)]
+enum Part {
+    File(Piece),
+    Merge(Vec<Piece>),
+}
+
+#[derive(Debug)]
+enum Open {
+    Run(Box<Run>),
+    Merge(Box<Merge<Run>>),
+}
+
+impl ReadPlan {
+    /// Columns of a tablet by position in its schema, in output order; may be none.
+    pub fn new(
+        origin: Arc<dyn Origin>,
+        (schema, deletes): (&Schema, &[Deletion]),
+        (columns, wanted): (&[usize], SchemaRef),
+        condition: Option<Arc<Condition>>,
+    ) -> Result<ReadPlan> {
+        let keys = schema.key_count();
+        let told = condition.iter().flat_map(|condition| condition.columns());
+        let mut values: Vec<usize> = columns.iter().chain(told).copied().filter(|column| *column >= keys).collect();
+        values.sort_unstable();
+        values.dedup();
+        let place = |column: &usize| match values.binary_search(column) {
+            Ok(at) if *column >= keys => keys + at,
+            _ => *column,
+        };
+        let positions = columns.iter().map(place).collect();
+        let condition = condition.map(|condition| {
+            let places = condition.columns().iter().map(place).collect();
+            (condition, places)
+        });
+        let compile = |delete: &Deletion| Ok((delete.version, Arc::new(delete.predicate.compile(schema)?)));
+        let deletes = deletes.iter().map(compile).collect::<Result<_>>()?;
+        let (table, shape) = (Arc::new(schema.clone()), Shape::new(schema, &values)?);
+        let sums = WidenedSums::new(schema, &values)?.map(Arc::new);
+        Ok(ReadPlan { origin, table, wanted, shape, positions, sums, condition, deletes, rows: None })
+    }
+
+    /// With a limit.
+    pub fn limited(self, rows: Option<usize>) -> ReadPlan {
+        ReadPlan { rows, ..self }
+    }
+
+    /// Read all rowsets of the tablet, as if they were these ranges.
+    pub fn read(self, rowsets: &[Rowset], ranges: Option<&[Range]>) -> RowReader {
+        let parts = parts(&self.table, rowsets, ranges);
+        RowReader { plan: self, parts, open: None }
+    }
+
+    /// Merge these rowsets for good: whole rows in the order of the keys, without what DELETEs among them take. Later
+    /// DELETEs are left to reads, so that what comes out depends on its versions alone.
+    pub fn merge(mut self, rowsets: &[Rowset]) -> Result<RowReader> {
+        let last = rowsets.last().map_or(0, |rowset| rowset.to);
+        self.deletes.retain(|(version, _)| *version <= last);
+        let open = self.open(Part::Merge(rowsets.iter().flat_map(pieces).collect()))?;
+        Ok(RowReader { plan: self, parts: VecDeque::new(), open: Some(open) })
+    }
+
+    fn merged(&self, pieces: Vec<Piece>) -> Result<Merge<Run>> {
+        let bounds = Bounds { rows: None, batch_bytes: MERGE_BYTES / pieces.len().max(1) };
+        let runs = pieces.into_iter().map(|(file, last)| {
+            let filters = self.deletes.iter().filter(|(version, _)| *version > last);
+            let filters = filters.map(|(_, filter)| filter.clone()).collect();
+            Run::new(&self.origin, file, (&self.table, self.shape.arrow().clone()), bounds)
+                .without(filters)
+                .splitting(self.sums.clone())
+        });
+        Merge::new(self.sums.as_ref().map_or(&self.shape, |sums| sums.shape()).clone(), runs)
+    }
+
+    /// Whether a file is wanted as it is. Rows with equal keys were made one when it was written.
+    fn is_plain(&self, last: u64) -> bool {
+        !self.deletes.iter().any(|(version, _)| *version > last)
+    }
+
+    fn open(&self, part: Part) -> Result<Open> {
+        match part {
+            Part::File((file, last)) if self.is_plain(last) => {
+                let bounds = Bounds { rows: self.rows, batch_bytes: BATCH_BYTES };
+                let only = self.condition.as_ref().map(|(condition, _)| condition.clone());
+                let run = Run::new(&self.origin, file, (&self.table, self.wanted.clone()), bounds);
+                Ok(Open::Run(Box::new(run.only(only))))
+            }
+            Part::File(piece) => self.merged(vec![piece]).map(|merge| Open::Merge(Box::new(merge))),
+            Part::Merge(pieces) => self.merged(pieces).map(|merge| Open::Merge(Box::new(merge))),
+        }
+    }
+
+    /// The wanted rows and columns of a merged batch.
+    fn project(&self, mut batch: RecordBatch) -> Result<RecordBatch> {
+        if let Some(sums) = &self.sums {
+            batch = sums.combine(&batch)?;
+        }
+        if let Some((condition, places)) = &self.condition {
+            let told: Vec<ArrayRef> = places.iter().map(|at| batch.column(*at).clone()).collect();
+            let chosen = condition.choose(&told, batch.num_rows()).map_err(from_arrow)?;
+            batch = filter_record_batch(&batch, &chosen).map_err(from_arrow)?;
+        }
+        let fields = self.wanted.fields().iter().zip(&self.positions);
+        let columns = fields.map(|(field, at)| cast(batch.column(*at), field.data_type())).collect::<Result<_, _>>();
+        let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
+        RecordBatch::try_new_with_options(self.wanted.clone(), columns.map_err(from_arrow)?, &options)
+            .map_err(from_arrow)
+    }
+}
+
+fn pieces(rowset: &Rowset) -> impl Iterator<Item = Piece> + use<> {
+    let last = rowset.to;
+    rowset.files.clone().into_iter().map(move |file| (file, last))
+}
+
+fn parts(schema: &Schema, rowsets: &[Rowset], ranges: Option<&[Range]>) -> VecDeque<Part> {
+    let files: Vec<Piece> = rowsets.iter().flat_map(pieces).collect();
+    if !schema.model.is_duplicate() {
+        return match files.len() {
+            0 => VecDeque::new(),
+            1 => files.into_iter().map(Part::File).collect(),
+            _ => VecDeque::from([Part::Merge(files)]),
+        };
+    }
+    let Some(ranges) = ranges else { return files.into_iter().map(Part::File).collect() };
+    let mut parts = VecDeque::new();
+    for (from, to) in ranges {
+        let full = rowsets.iter().filter(|rowset| !rowset.files.is_empty());
+        let inside: Vec<&Rowset> = full.filter(|rowset| *from <= rowset.from && rowset.to <= *to).collect();
+        let files = inside.iter().flat_map(|rowset| pieces(rowset));
+        if inside.iter().any(|rowset| (rowset.from, rowset.to) == (*from, *to)) {
+            parts.extend(files.map(Part::File));
+        } else {
+            parts.push_back(Part::Merge(files.collect()));
+        }
+    }
+    parts
+}
+
+impl Iterator for RowReader {
+    type Item = Result<RecordBatch>;
+
+    /// Blocking.
+    fn next(&mut self) -> Option<Result<RecordBatch>> {
+        loop {
+            let next = match &mut self.open {
+                Some(Open::Run(run)) => run.next(),
+                Some(Open::Merge(merge)) => merge.next().map(|batch| self.plan.project(batch?)),
+                None => {
+                    let part = self.parts.pop_front()?;
+                    match self.plan.open(part) {
+                        Ok(open) => self.open = Some(open),
+                        Err(error) => return Some(Err(error)),
+                    }
+                    continue;
+                }
+            };
+            match next {
+                Some(batch) => return Some(batch),
+                None => self.open = None,
+            }
+        }
+    }
+}
