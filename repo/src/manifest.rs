@@ -82,8 +82,9 @@ impl End {
     pub(crate) fn add(&mut self, tablet: &TabletRecord) {
         self.tablets += 1;
         self.files += tablet.files().count() as u64;
-        self.bytes += tablet.bytes();
-        self.rows += tablet.rows;
+        // A damaged record can hold any number, and is counted before the hash is known.
+        self.bytes = self.bytes.saturating_add(tablet.bytes());
+        self.rows = self.rows.saturating_add(tablet.rows);
     }
 }
 
@@ -132,7 +133,7 @@ impl TabletRecord {
 
     /// Bytes of all files.
     pub fn bytes(&self) -> u64 {
-        self.files().map(|file| file.length).sum()
+        self.files().map(|file| file.length).fold(0, u64::saturating_add)
     }
 }
 
