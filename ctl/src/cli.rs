@@ -3,10 +3,14 @@
 mod examples;
 mod incremental;
 mod operate;
+mod protection;
+mod repository;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 pub(crate) use incremental::{IncrementalArgs, Scenario};
 pub(crate) use operate::{CompletionArgs, DoctorArgs, MigrateArgs};
+pub(crate) use protection::ProtectionArgs;
+pub(crate) use repository::{ExportArgs, LocationArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode};
 use std::path::PathBuf;
 
 /// Checks and migrations of Coffer clusters; local clusters, demonstrations and measurements.
@@ -31,6 +35,9 @@ pub(crate) enum Command {
     Doctor(DoctorArgs),
     /// Move a database to another cluster through a repository, and compare both.
     Migrate(MigrateArgs),
+    /// Read a repository without a cluster: list, describe, verify and export its snapshots.
+    #[command(subcommand, after_help = repository::EXAMPLES)]
+    Repository(RepositoryCommand),
     /// Print the completions of a shell.
     Completion(CompletionArgs),
     /// The secret that the processes of a cluster share.
@@ -266,6 +273,8 @@ pub(crate) enum BenchCommand {
     Backup(BackupBenchArgs),
     /// Size, time, requests and memory of incremental backups, compared with full backups and restic.
     Incremental(IncrementalArgs),
+    /// Rates of encrypted backups, restores and full verification, compared with plain ones and restic.
+    Protection(ProtectionArgs),
 }
 
 /// `bench backup`.

@@ -1,6 +1,6 @@
-//! Measurement rules that `bench backup` and `bench incremental` share.
+//! Measurement rules that the benchmarks of backups share.
 
-use crate::cluster::state::State;
+use crate::cluster::state::{Home, Node, Role, State};
 use crate::sql::{Row, Session};
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::error::Context;
@@ -60,6 +60,16 @@ pub(super) fn open_store(location: &str, properties: &[(String, String)]) -> Res
     let properties = properties.iter().cloned().collect();
     let spec = StorageSpec { location: location.to_owned(), properties, ..StorageSpec::default() };
     coffer_store::open(&spec, &LocalAccess { roots: local_roots(location), ..LocalAccess::default() })
+}
+
+/// The first process with this role.
+pub(super) fn first(state: &State, role: Role) -> Result<&Node> {
+    state.of_role(role).next().ok_or_else(|| Error::bug(format!("the cluster has no {}", role.name())))
+}
+
+/// The first backend's tablet directory.
+pub(super) fn data_dir(home: &Home, state: &State) -> Result<PathBuf> {
+    Ok(home.data(&first(state, Role::Backend)?.name).join("data"))
 }
 
 /// Poll `show` until its last job is in one of the states `ends`; returns that row.

@@ -9,17 +9,15 @@ mod many;
 mod observe;
 mod one_percent;
 mod overwrite;
-mod report;
-mod restic;
 mod stage;
 mod unchanged;
 
 use crate::bench::common;
+use crate::bench::restic::Restic;
 use crate::bench::store::peers;
 use crate::cli::{IncrementalArgs, Scenario, UpArgs};
 use crate::{cluster, interrupt, screen};
 use coffer_stdx::Result;
-use restic::Restic;
 use stage::Stage;
 use std::time::Instant;
 
@@ -64,7 +62,10 @@ async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option
 
 async fn measure(stage: &mut Stage<'_>, scenario: Scenario, peer: Option<&peers::Peer>) -> Result<()> {
     let restic = match peer {
-        Some(peer) if scenario != Scenario::Many => Some(Restic::init(peer, stage).await?),
+        Some(peer) if scenario != Scenario::Many => {
+            let source = common::data_dir(stage.home, stage.state)?;
+            Some(Restic::init(peer, stage.folder, source, stage.home, stage.limit()).await?)
+        }
         _ => None,
     };
     match scenario {

@@ -14,6 +14,9 @@ mod fsync;
 mod incremental;
 mod load;
 mod metrics;
+mod protection;
+mod report;
+mod restic;
 mod rows;
 mod sink;
 mod store;
@@ -58,6 +61,7 @@ pub(crate) async fn run(args: &BenchArgs) -> Result<()> {
         Some(BenchCommand::Failover(failover)) => return failover::run(failover).await,
         Some(BenchCommand::Backup(args)) => return backup::run(args).await,
         Some(BenchCommand::Incremental(args)) => return incremental::run(args).await,
+        Some(BenchCommand::Protection(args)) => return protection::run(args).await,
         None => {}
     }
     let up = UpArgs {

@@ -8,6 +8,12 @@ use std::fmt::Write;
 
 /// Rows of one load per tablet, on average: that one gets none happens once in 10^12.
 pub(super) const ROWS_PER_TABLET: u64 = 28;
+/// The payload of a wide row, which is cheap to load per byte.
+pub(super) const WIDE_PAYLOAD_CHARS: usize = 500;
+/// Approximate size of a stored wide row.
+pub(super) const WIDE_ROW_BYTES: u64 = 385;
+/// About 1 GB of text.
+pub(super) const MAX_WIDE_ROWS_PER_LOAD: u64 = 2_000_000;
 /// What a file has beside its rows, about, bytes.
 const FILE_OVERHEAD: u64 = 800;
 /// Text of 64 different characters compresses to this share of its length, about.

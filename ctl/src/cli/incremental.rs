@@ -78,7 +78,7 @@ pub(crate) struct IncrementalArgs {
     pub(crate) port_base: Option<u16>,
 }
 
-fn table_size(text: &str) -> Result<Size, String> {
+pub(super) fn table_size(text: &str) -> Result<Size, String> {
     let size: Size = text.parse()?;
     if ((1_u64 << 20)..=(64_u64 << 30)).contains(&size.0) { Ok(size) } else { Err("use 1MiB to 64GiB".to_owned()) }
 }

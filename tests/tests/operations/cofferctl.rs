@@ -339,3 +339,27 @@ async fn a_measurement_of_backups_runs_to_its_end_and_leaves_nothing() -> Outcom
     assert_eq!(std::fs::read_dir(&storage)?.count(), 0);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_measurement_of_encryption_and_verification_runs_to_its_end_and_leaves_nothing() -> Outcome {
+    let local = Local::new()?;
+    let storage = local.dir.path().join("storage");
+    std::fs::create_dir(&storage)?;
+    let location = format!("file://{}", storage.display());
+    let output = Command::new(program("cofferctl")?)
+        .args(["bench", "protection", "--location", &location, "--port-base", &local.port_base, "--dir"])
+        .arg(local.dir())
+        .args(["--size", "1MiB", "--buckets", "2", "--rounds", "2"])
+        .output()
+        .await?;
+    let said = text(&output);
+    assert!(output.status.success(), "{said}");
+    for line in
+        ["encrypted BACKUP / plain BACKUP", "encrypted RESTORE / plain RESTORE", "encrypted VERIFY", "peak memory"]
+    {
+        assert!(said.contains(line), "{line}: {said}");
+    }
+    assert!(!local.dir().exists());
+    assert_eq!(std::fs::read_dir(&storage)?.count(), 0);
+    Ok(())
+}

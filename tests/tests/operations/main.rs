@@ -7,5 +7,6 @@ mod harness;
 mod machine;
 mod migrate;
 mod operate;
+mod repository;
 mod units;
 mod upgrade;

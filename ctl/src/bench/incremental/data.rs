@@ -9,12 +9,6 @@ use coffer_stdx::Result;
 use indicatif::ProgressBar;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-const PAYLOAD_CHARS: usize = 500;
-/// Approximate size of a stored row.
-const ROW_BYTES: u64 = 385;
-/// About 1 GB of text.
-const MAX_ROWS_PER_LOAD: u64 = 2_000_000;
-
 /// Create the table with a replica on every backend.
 pub(super) async fn create(stage: &mut Stage<'_>, model: &str, partitions: u32, buckets: u32) -> Result<()> {
     let replicas = stage.state.of_role(Role::Backend).count();
@@ -26,9 +20,9 @@ pub(super) async fn create(stage: &mut Stage<'_>, model: &str, partitions: u32, 
 pub(super) async fn create_filled(stage: &mut Stage<'_>, model: &str, size: Size) -> Result<u64> {
     let buckets = stage.args.buckets;
     create(stage, model, 1, buckets).await?;
-    let count = size.0 / ROW_BYTES;
-    for first in (0..count).step_by(MAX_ROWS_PER_LOAD as usize) {
-        load_ids(stage, (first..count.min(first + MAX_ROWS_PER_LOAD)).collect()).await?;
+    let count = size.0 / rows::WIDE_ROW_BYTES;
+    for first in (0..count).step_by(rows::MAX_WIDE_ROWS_PER_LOAD as usize) {
+        load_ids(stage, (first..count.min(first + rows::MAX_WIDE_ROWS_PER_LOAD)).collect()).await?;
     }
     common::wait_for_stable_memory(stage.state).await;
     Ok(count)
@@ -46,7 +40,7 @@ pub(super) async fn append(stage: &mut Stage<'_>, partitions: u32, per_partition
 
 async fn load(stage: &mut Stage<'_>, partitions: u32, per_partition: u64, ids: Vec<u64>) -> Result<()> {
     stage.loads += 1;
-    let rows = Rows { partitions, per_partition, payload: PAYLOAD_CHARS, seed: stage.loads };
+    let rows = Rows { partitions, per_partition, payload: rows::WIDE_PAYLOAD_CHARS, seed: stage.loads };
     let (label, bar) = (format!("load_{}", stage.loads), ProgressBar::hidden());
     stage.loader.load_rows((TABLE, &label), &bar, move |give| Ok(rows.write_with_ids(ids.into_iter(), give))).await?;
     Ok(())

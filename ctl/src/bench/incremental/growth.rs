@@ -1,10 +1,11 @@
 //! A table that grows 1% between backups: the size of the repository, and the time to restore its last snapshot.
 
+use super::data;
 use super::observe::{self, usage};
-use super::restic::{RESTIC, Restic};
 use super::stage::{BASELINE, CHAIN, Stage, TABLE};
-use super::{data, report};
 use crate::bench::common::Wanted;
+use crate::bench::report;
+use crate::bench::restic::{RESTIC, Restic};
 use crate::tour::progress;
 use coffer_stdx::Result;
 

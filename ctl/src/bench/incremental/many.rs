@@ -2,10 +2,11 @@
 //!
 //! Requests are those to the broker, so a listing counts once however many pages it has.
 
+use super::data;
 use super::observe::requests;
 use super::stage::{CHAIN, Stage};
-use super::{data, report};
 use crate::bench::common::Wanted;
+use crate::bench::report;
 use crate::bench::rows::ROWS_PER_TABLET;
 use crate::bench::{forget_peaks, median};
 use crate::tour::progress;

@@ -1,7 +1,8 @@
 //! Observes a cluster without relying on its job reports: storage listings and metrics.
 
-use super::report;
-use super::stage::{Stage, first};
+use super::stage::Stage;
+use crate::bench::common::first;
+use crate::bench::report;
 use crate::cluster::state::Role;
 use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;

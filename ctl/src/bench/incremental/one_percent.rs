@@ -1,10 +1,11 @@
 //! Bytes and time of a backup with 1% new rows. Each round loads more, then every contender backs up the same files.
 
+use super::data;
 use super::observe::usage;
-use super::restic::{RESTIC, Restic};
 use super::stage::{BASELINE, CHAIN, Stage};
-use super::{data, report};
 use crate::bench::common::{Wanted, settle};
+use crate::bench::report;
+use crate::bench::restic::{RESTIC, Restic};
 use crate::tour::progress;
 use coffer_stdx::Result;
 use std::time::Duration;

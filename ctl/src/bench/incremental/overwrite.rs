@@ -1,11 +1,12 @@
 //! The size of a repository under retention, when each run overwrites 5% of a UNIQUE KEY table.
 
+use super::data;
 use super::observe::{self, usage};
-use super::restic::{RESTIC, Restic};
 use super::stage::{BASELINE, CHAIN, DATABASE, Stage, TABLE};
-use super::{data, report};
 use crate::bench::common::Wanted;
 use crate::bench::forget_peaks;
+use crate::bench::report;
+use crate::bench::restic::{RESTIC, Restic};
 use crate::tour::progress;
 use coffer_stdx::{Error, Result};
 use std::time::{Duration, Instant};

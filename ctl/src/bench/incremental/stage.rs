@@ -1,15 +1,14 @@
 //! A scenario's cluster and its two repositories. Runs and times jobs, and records their memory.
 
-use super::report::Peaks;
+use crate::bench::report::Peaks;
 use crate::bench::{common, forget_peaks};
 use crate::cli::IncrementalArgs;
-use crate::cluster::state::{Home, Node, Role, State};
+use crate::cluster::state::{Home, Role, State};
 use crate::sql::{Login, Row, Session};
 use crate::tour::load::Loader;
 use crate::tour::{properties_clause, quoted};
 use coffer_stdx::{Error, Result};
 use coffer_store::Store;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 pub(super) const DATABASE: &str = "bench";
@@ -47,7 +46,7 @@ impl<'a> Stage<'a> {
     ) -> Result<Stage<'a>> {
         let login = Login::root(state.mysql()?);
         let loader =
-            Loader::new(&first(state, Role::Frontend)?.addresses.http, &login.user, &login.password, DATABASE)?;
+            Loader::new(&common::first(state, Role::Frontend)?.addresses.http, &login.user, &login.password, DATABASE)?;
         let mut session = Session::new(login);
         // Hours pass between real backups, so the inputs of compactions would be gone by the next one.
         session.query("ADMIN SET BACKEND CONFIG (\"replaced_keep_s\" = \"1\")").await?;
@@ -59,11 +58,6 @@ impl<'a> Stage<'a> {
             session.query(&create).await?;
         }
         Ok(Stage { args, home, state, store, folder, session, loader, loads: 0, peaks: Peaks::default() })
-    }
-
-    /// The first backend's tablet directory.
-    pub(super) fn data_dir(&self) -> Result<PathBuf> {
-        Ok(self.home.data(&first(self.state, Role::Backend)?.name).join("data"))
     }
 
     /// The timeout of one job.
@@ -127,9 +121,4 @@ impl<'a> Stage<'a> {
         self.peaks.record(self.state, name, row.number("FilesTotal").unwrap_or(0));
         Ok(took)
     }
-}
-
-/// The first process with this role.
-pub(super) fn first(state: &State, role: Role) -> Result<&Node> {
-    state.of_role(role).next().ok_or_else(|| Error::bug(format!("the cluster has no {}", role.name())))
 }

@@ -3,12 +3,13 @@
 //! Reads are detected by access times, which are reset before each backup so that `relatime` updates them. The first backup
 //! reads every file and so shows whether the file system records reads.
 
+use super::data;
 use super::observe::usage;
-use super::restic::{RESTIC, Restic};
 use super::stage::{CHAIN, Stage};
-use super::{data, report};
 use crate::bench::common::{self, Wanted};
 use crate::bench::files::Files;
+use crate::bench::report;
+use crate::bench::restic::{RESTIC, Restic};
 use crate::bench::rows::ROWS_PER_TABLET;
 use crate::tour::progress;
 use coffer_stdx::Result;
@@ -26,7 +27,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     data::create(stage, "DUPLICATE", partitions, buckets).await?;
     data::append(stage, partitions, ROWS_PER_TABLET * u64::from(buckets)).await?;
     common::wait_for_stable_memory(stage.state).await;
-    let mut files = Files::find(&[stage.data_dir()?])?.paths;
+    let mut files = Files::find(&[common::data_dir(stage.home, stage.state)?])?.paths;
     files.retain(|path| path.extension().is_some_and(|extension| extension == "parquet"));
 
     reset_access_times(&files).await?;

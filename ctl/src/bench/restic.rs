@@ -1,8 +1,8 @@
 //! restic on one backend's tablet directory, with its cache on and without compressing Parquet again.
 
-use super::stage::Stage;
 use crate::bench::common;
 use crate::bench::store::peers::Peer;
+use crate::cluster::state::Home;
 use crate::screen;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use std::path::PathBuf;
@@ -21,12 +21,17 @@ pub(super) struct Restic<'a> {
 }
 
 impl<'a> Restic<'a> {
-    /// Create an empty repository.
-    pub(super) async fn init(peer: &'a Peer, stage: &Stage<'_>) -> Result<Restic<'a>> {
-        let folder = format!("{}/{RESTIC}", stage.folder);
+    /// Create an empty repository in `folder`, for backups of `source`.
+    pub(super) async fn init(
+        peer: &'a Peer,
+        folder: &str,
+        source: PathBuf,
+        home: &Home,
+        limit: Duration,
+    ) -> Result<Restic<'a>> {
+        let folder = format!("{folder}/{RESTIC}");
         peer.prepare(&folder).await?;
-        let scratch = stage.home.repos().join(RESTIC);
-        Ok(Restic { peer, repository: peer.remote(&folder), source: stage.data_dir()?, scratch, limit: stage.limit() })
+        Ok(Restic { peer, repository: peer.remote(&folder), source, scratch: home.repos().join(RESTIC), limit })
     }
 
     pub(super) async fn backup(&self) -> Result<Duration> {
@@ -52,6 +57,11 @@ impl<'a> Restic<'a> {
         let took = self.call(&["restore", "latest", "--target", target.display().to_string().as_str()]).await?;
         fsx::remove(&target)?;
         Ok(took)
+    }
+
+    /// Read and check every byte of the repository.
+    pub(super) async fn check(&self) -> Result<Duration> {
+        self.call(&["check", "--read-data"]).await
     }
 
     async fn call(&self, command: &[&str]) -> Result<Duration> {

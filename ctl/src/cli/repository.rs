@@ -1,0 +1,132 @@
+//! The options of `repository`.
+
+use super::Output;
+use clap::{Args, Subcommand, ValueEnum};
+use std::path::PathBuf;
+
+pub(super) const EXAMPLES: &str = "\
+These commands need no cluster and only read the storage. Properties are those of CREATE REPOSITORY. Other users of this
+machine can see arguments, so pass secrets with --property-file or --property-env; COFFER_PASSPHRASE is the default of
+encryption.passphrase.
+
+Exit codes: 0 done, no damage found; 1 failed, for example because the storage is unreachable; 2 the request is wrong, or the
+repository, snapshot or table does not exist; 4 damage found; 5 the passphrase or key file is missing or wrong.
+
+Examples:
+  cofferctl repository list --location file:///mnt/backups
+  cofferctl repository show --location s3://bucket/backups --property-file s3.properties --snapshot nightly
+  cofferctl repository verify --location file:///mnt/backups --sample 5% --output json
+  COFFER_PASSPHRASE=... cofferctl repository export --location file:///mnt/backups --snapshot nightly --to /tmp/rows";
+
+/// What to do with a repository.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RepositoryCommand {
+    /// List the snapshots.
+    List(LocationArgs),
+    /// Describe a snapshot: its tables, partitions and views.
+    Show(ShowArgs),
+    /// Check that snapshots are intact, and name each damaged object.
+    Verify(VerifyArgs),
+    /// Write the rows of a snapshot's tables as Parquet files, with their CREATE statements.
+    Export(ExportArgs),
+}
+
+/// The options that all `repository` commands share.
+#[derive(Debug, Args)]
+pub(crate) struct LocationArgs {
+    /// As in CREATE REPOSITORY: file:///directory, s3://bucket/prefix or hdfs://host:port/folder.
+    #[arg(long, value_name = "URL")]
+    pub(crate) location: String,
+    /// The repository's name at the location; needed only if there are several.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) repository: Option<String>,
+    // Not parsed by clap, which would repeat a malformed secret in its error.
+    /// A property, such as s3.endpoint or encryption.key_file. May be repeated.
+    #[arg(long = "property", value_name = "KEY=VALUE")]
+    pub(crate) properties: Vec<String>,
+    /// A property whose value is in an environment variable. May be repeated.
+    #[arg(long = "property-env", value_name = "KEY=VARIABLE")]
+    pub(crate) property_variables: Vec<String>,
+    /// A file with one KEY=VALUE per line. May be repeated.
+    #[arg(long = "property-file", value_name = "FILE")]
+    pub(crate) property_files: Vec<PathBuf>,
+    /// The directory with core-site.xml and hdfs-site.xml.
+    #[arg(long, env = "HADOOP_CONF_DIR", value_name = "DIR")]
+    pub(crate) hadoop_conf_dir: Option<PathBuf>,
+    /// Text for people, or one JSON object for programs.
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    pub(crate) output: Output,
+}
+
+/// `repository show`.
+#[derive(Debug, Args)]
+pub(crate) struct ShowArgs {
+    #[command(flatten)]
+    pub(crate) at: LocationArgs,
+    /// The snapshot's label.
+    #[arg(long, value_name = "LABEL")]
+    pub(crate) snapshot: String,
+    /// Its timestamp; needed only if the label has several.
+    #[arg(long)]
+    pub(crate) timestamp: Option<String>,
+}
+
+/// How much `verify` reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum VerifyMode {
+    /// Read the metadata, and check that every pack exists with the right size.
+    Quick,
+    /// Also check every byte of the packs.
+    Full,
+}
+
+/// `repository verify`.
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    #[command(flatten)]
+    pub(crate) at: LocationArgs,
+    /// Only the snapshot with this label; without it the whole repository.
+    #[arg(long, value_name = "LABEL")]
+    pub(crate) snapshot: Option<String>,
+    /// Its timestamp; needed only if the label has several.
+    #[arg(long, requires = "snapshot")]
+    pub(crate) timestamp: Option<String>,
+    /// How much to read.
+    #[arg(long, value_enum, default_value_t = VerifyMode::Full)]
+    pub(crate) mode: VerifyMode,
+    /// In full mode, read only a random share of the packs, such as 5%.
+    #[arg(long, value_name = "PERCENT", value_parser = parts_per_million)]
+    pub(crate) sample: Option<u32>,
+}
+
+/// `repository export`.
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    #[command(flatten)]
+    pub(crate) of: ShowArgs,
+    /// The output directory. Each table and view gets a new subdirectory.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) to: PathBuf,
+    /// Only this table or view. May be repeated.
+    #[arg(long = "table", value_name = "NAME")]
+    pub(crate) tables: Vec<String>,
+}
+
+fn parts_per_million(text: &str) -> Result<u32, String> {
+    let percent = text.strip_suffix('%').and_then(|number| number.parse::<f64>().ok());
+    let percent = percent.filter(|percent| (0.0001..=100.0).contains(percent));
+    percent.map(|percent| (percent * 1e4).round() as u32).ok_or_else(|| "use 0.0001% to 100%".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_is_a_percentage() {
+        assert_eq!(["5%", "0.0001%", "100%"].map(parts_per_million), [Ok(50_000), Ok(1), Ok(1_000_000)]);
+        for wrong in ["5", "0%", "101%", "nan%", "-1%", "%"] {
+            assert!(parts_per_million(wrong).is_err(), "{wrong}");
+        }
+    }
+}

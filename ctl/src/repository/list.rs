@@ -1,0 +1,101 @@
+//! `repository list`: one row per snapshot, from the infos and the recorded results of VERIFY jobs.
+
+use super::outcome::{Outcome, Verdict, size};
+use crate::screen;
+use crate::tour::progress;
+use coffer_repo::layout::timestamp_text;
+use coffer_repo::{Content, Listed, Repository, SnapshotStatus, SnapshotSummary};
+use coffer_stdx::Result;
+use indicatif::ProgressFinish;
+use serde::Serialize;
+use serde_json::json;
+
+const HEADER: [&str; 9] = ["snapshot", "timestamp", "status", "database", "type", "size", "new", "held", "verified"];
+
+/// A snapshot as `list` and `show` describe it. What the info tells is `None` if there is no readable one.
+#[derive(Debug, Serialize)]
+pub(super) struct Row {
+    snapshot: String,
+    timestamp: String,
+    status: &'static str,
+    pub(super) damage: Option<String>,
+    database: Option<String>,
+    #[serde(rename = "type")]
+    kind: Option<&'static str>,
+    backup_time_ms: Option<u64>,
+    bytes: Option<u64>,
+    reused_bytes: Option<u64>,
+    schedule: Option<String>,
+    held: bool,
+    verified_ms: Option<u64>,
+}
+
+impl Row {
+    pub(super) fn new(listed: &Listed) -> Row {
+        let summary = listed.summary.as_ref();
+        let damage = listed.damage.as_ref().map(ToString::to_string).or(listed.health.damage().map(str::to_owned));
+        let status = match listed.entry.status {
+            _ if damage.is_some() => "damaged",
+            SnapshotStatus::Complete => "ok",
+            SnapshotStatus::Incomplete => "incomplete",
+            SnapshotStatus::Contested => "contested",
+        };
+        Row {
+            snapshot: listed.entry.label.clone(),
+            timestamp: listed.entry.timestamp.clone(),
+            status,
+            damage,
+            database: summary.map(|summary| summary.database.clone()).filter(|name| !name.is_empty()),
+            kind: summary.map(kind),
+            backup_time_ms: summary.map(|summary| summary.backup_time_ms),
+            bytes: summary.map(|summary| summary.new_bytes.saturating_add(summary.reused_bytes)),
+            reused_bytes: summary.map(|summary| summary.reused_bytes),
+            schedule: summary.and_then(|summary| Some(summary.schedule.as_ref()?.name.clone())),
+            held: listed.held,
+            verified_ms: Some(listed.health.verified_ms).filter(|time| *time > 0),
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.snapshot.clone(),
+            self.timestamp.clone(),
+            self.status.to_owned(),
+            self.database.clone().unwrap_or_default(),
+            self.kind.unwrap_or_default().to_owned(),
+            self.bytes.map(size).unwrap_or_default(),
+            self.bytes.zip(self.reused_bytes).map(|(all, reused)| size(all - reused)).unwrap_or_default(),
+            if self.held { "yes" } else { "no" }.to_owned(),
+            self.verified_ms.map_or_else(|| "never".to_owned(), timestamp_text),
+        ]
+    }
+}
+
+fn kind(summary: &SnapshotSummary) -> &'static str {
+    match summary.content {
+        _ if summary.is_global() => "global",
+        Content::MetadataOnly => "metadata_only",
+        Content::All if summary.incremental => "incremental",
+        Content::All => "full",
+    }
+}
+
+/// The rows as a table, followed by their damage.
+pub(super) fn text(rows: &[Row]) -> String {
+    let mut lines = vec![screen::table(&HEADER, &rows.iter().map(Row::cells).collect::<Vec<_>>())];
+    lines.extend(rows.iter().filter_map(|row| Some(format!("{}: {}", row.snapshot, row.damage.as_ref()?))));
+    lines.join("\n")
+}
+
+pub(super) async fn run(repository: &Repository) -> Result<Outcome> {
+    let _bar = progress::of_unknown("reading snapshots").with_finish(ProgressFinish::AndClear);
+    let mut rows: Vec<Row> = repository.summaries(repository.labels().await?).await?.iter().map(Row::new).collect();
+    // Timestamps have whole seconds.
+    rows.sort_by(|a, b| (&a.timestamp, a.backup_time_ms).cmp(&(&b.timestamp, b.backup_time_ms)));
+    let (name, encrypted) = (&repository.info().name, repository.is_encrypted());
+    Ok(Outcome {
+        text: format!("repository {name}, {}encrypted\n{}", if encrypted { "" } else { "not " }, text(&rows)),
+        json: json!({"repository": name, "encrypted": encrypted, "snapshots": rows}),
+        verdict: Verdict::damaged_if(rows.iter().any(|row| row.damage.is_some())),
+    })
+}

@@ -1,0 +1,61 @@
+//! `cofferctl repository`: reads a repository directly from its storage, without a cluster. Nothing here writes to it.
+
+mod export;
+mod list;
+mod open;
+mod outcome;
+mod properties;
+mod show;
+mod snapshot;
+mod verify;
+
+use crate::cli::{LocationArgs, Output, RepositoryCommand};
+use crate::{interrupt, screen};
+use coffer_stdx::{Error, ErrorKind, Result};
+use outcome::{Outcome, Verdict};
+use serde_json::json;
+use std::process::ExitCode;
+
+/// Run the command and print its result or its error.
+pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
+    let at = match command {
+        RepositoryCommand::List(at) => at,
+        RepositoryCommand::Show(args) => &args.at,
+        RepositoryCommand::Verify(args) => &args.at,
+        RepositoryCommand::Export(args) => &args.of.at,
+    };
+    match interrupt::unless(execute(command, at)).await {
+        Ok(outcome) => {
+            screen::answer(&if at.output == Output::Json { outcome.json.to_string() } else { outcome.text });
+            outcome.verdict.into()
+        }
+        Err(error) => {
+            screen::complain(&format!("cofferctl: {error}"));
+            if at.output == Output::Json {
+                screen::answer(
+                    &json!({"error": {"kind": error.kind().name(), "message": error.message()}}).to_string(),
+                );
+            }
+            verdict(&error).into()
+        }
+    }
+}
+
+async fn execute(command: &RepositoryCommand, at: &LocationArgs) -> Result<Outcome> {
+    let repository = open::repository(at).await?;
+    match command {
+        RepositoryCommand::List(_) => list::run(&repository).await,
+        RepositoryCommand::Show(args) => show::run(&repository, args).await,
+        RepositoryCommand::Verify(args) => verify::run(&repository, args).await,
+        RepositoryCommand::Export(args) => export::run(&repository, args).await,
+    }
+}
+
+fn verdict(error: &Error) -> Verdict {
+    match error.kind() {
+        _ if open::is_key_error(error) => Verdict::WrongKey,
+        ErrorKind::Invalid | ErrorKind::NotSupported => Verdict::WrongRequest,
+        ErrorKind::Corrupt => Verdict::Damaged,
+        _ => Verdict::Failed,
+    }
+}

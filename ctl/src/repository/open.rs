@@ -1,0 +1,63 @@
+//! Opens the repository that the options name.
+
+use super::properties;
+use crate::cli::LocationArgs;
+use coffer_proto::v1::StorageSpec;
+use coffer_repo::{Credential, Repository, repositories_at};
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::LocalAccess;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+const PASSPHRASE: &str = "encryption.passphrase";
+const KEY_FILE: &str = "encryption.key_file";
+const PASSPHRASE_VARIABLE: &str = "COFFER_PASSPHRASE";
+
+pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
+    let mut properties = properties::collect(args)?;
+    let credential = credential(&mut properties, std::env::var(PASSPHRASE_VARIABLE).ok())?;
+    let properties = properties.into_iter().collect();
+    let spec = StorageSpec { location: args.location.clone(), properties, ..StorageSpec::default() };
+    // The servers' `local_roots` confine SQL users. Here the file permissions of the caller apply.
+    let access = LocalAccess { roots: vec![PathBuf::from("/")], conf_dir: args.hadoop_conf_dir.clone() };
+    let store = coffer_store::open_aside(&spec, &access).await?;
+    let name = choose(repositories_at(&*store).await?, args.repository.as_deref())?;
+    let repository = Repository::open_with(store, &name, &credential).await?;
+    Ok(repository.listing_by_folder(args.location.starts_with("hdfs:")))
+}
+
+/// Whether the passphrase is missing or wrong, as opposed to the storage's credentials.
+pub(super) fn is_key_error(error: &Error) -> bool {
+    let says = |text: &&str| error.message().contains(text);
+    error.kind() == ErrorKind::Denied && ["missing encryption key", "wrong encryption key"].iter().any(says)
+}
+
+/// Takes the key out of the properties, which leaves those of the storage.
+fn credential(properties: &mut BTreeMap<String, String>, fallback: Option<String>) -> Result<Credential> {
+    match (properties.remove(PASSPHRASE), properties.remove(KEY_FILE)) {
+        (Some(_), Some(_)) => Err(Error::invalid(format!("give either {PASSPHRASE} or {KEY_FILE}, not both"))),
+        (None, Some(path)) => Credential::key_file(Path::new(&path)).map_err(|error| Error::invalid(error.message())),
+        (given, None) => {
+            let passphrase = given.or(fallback.filter(|text| !text.is_empty()));
+            Ok(passphrase.as_deref().map_or(Credential::None, Credential::passphrase))
+        }
+    }
+}
+
+fn choose(mut names: Vec<String>, wanted: Option<&str>) -> Result<String> {
+    match (wanted, names.len()) {
+        (_, 0) => Err(Error::invalid(
+            "there is no repository at the location. It is the folder that contains __coffer_repository_<name>, as in \
+             CREATE REPOSITORY; check that it is spelled right and mounted",
+        )),
+        (Some(wanted), _) if names.iter().any(|name| name == wanted) => Ok(wanted.to_owned()),
+        (Some(wanted), _) => {
+            Err(Error::invalid(format!("the location has no repository '{wanted}'; it has: {}", names.join(", "))))
+        }
+        (None, 1) => Ok(names.remove(0)),
+        (None, _) => Err(Error::invalid(format!(
+            "the location has several repositories; choose one with --repository: {}",
+            names.join(", ")
+        ))),
+    }
+}

@@ -1,0 +1,38 @@
+//! The result of a `repository` command, and its exit code.
+
+use std::process::ExitCode;
+
+/// How a command ended. The values are exit codes; 3 belongs to `migrate`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Done = 0,
+    Failed = 1,
+    WrongRequest = 2,
+    Damaged = 4,
+    WrongKey = 5,
+}
+
+impl Verdict {
+    pub(super) fn damaged_if(damaged: bool) -> Verdict {
+        if damaged { Verdict::Damaged } else { Verdict::Done }
+    }
+}
+
+impl From<Verdict> for ExitCode {
+    fn from(verdict: Verdict) -> ExitCode {
+        ExitCode::from(verdict as u8)
+    }
+}
+
+/// A command's answer in both output formats.
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) text: String,
+    pub(super) json: serde_json::Value,
+    pub(super) verdict: Verdict,
+}
+
+/// Such as `1.50 MiB`.
+pub(super) fn size(bytes: u64) -> String {
+    indicatif::HumanBytes(bytes).to_string()
+}

@@ -1,0 +1,76 @@
+//! Collects properties from files, the environment and arguments. Errors never contain a value.
+
+use crate::cli::LocationArgs;
+use coffer_stdx::{Error, Result};
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::Path;
+
+/// Largest `--property-file`.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// `--property` overrides `--property-env`, which overrides `--property-file`.
+pub(super) fn collect(args: &LocationArgs) -> Result<BTreeMap<String, String>> {
+    let mut properties = BTreeMap::new();
+    for path in &args.property_files {
+        properties.extend(parse_file(&read(path)?, path)?);
+    }
+    for text in &args.property_variables {
+        let (key, variable) = pair(text).ok_or_else(|| Error::invalid("write --property-env as KEY=VARIABLE"))?;
+        let unset = |_| Error::invalid(format!("--property-env {key}: the variable is not set, or is not UTF-8"));
+        let value = std::env::var(variable).map_err(unset)?;
+        properties.insert(key, value);
+    }
+    for text in &args.properties {
+        let (key, value) = pair(text).ok_or_else(|| Error::invalid("write --property as KEY=VALUE"))?;
+        properties.insert(key, value);
+    }
+    Ok(properties)
+}
+
+fn read(path: &Path) -> Result<String> {
+    let mut text = String::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text));
+    let bytes = read.map_err(|error| Error::invalid(format!("read --property-file {}: {error}", path.display())))?;
+    if bytes as u64 > MAX_FILE_BYTES {
+        let path = path.display();
+        return Err(Error::invalid(format!("--property-file {path} has more than {MAX_FILE_BYTES} bytes")));
+    }
+    Ok(text)
+}
+
+fn parse_file(text: &str, path: &Path) -> Result<Vec<(String, String)>> {
+    let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
+    let malformed = |number: u32| Error::invalid(format!("{}, line {number}: write it as KEY=VALUE", path.display()));
+    lines.map(|(number, line)| pair(line).ok_or_else(|| malformed(number))).collect()
+}
+
+/// The value is not trimmed: a passphrase may begin or end with a space.
+fn pair(text: &str) -> Option<(String, String)> {
+    let (key, value) = text.split_once('=').filter(|(key, _)| !key.trim().is_empty())?;
+    Some((key.trim().to_owned(), value.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_has_comments_and_verbatim_values() {
+        let found = parse_file("# S3\n\na=1\r\nb = x=y #z \n", Path::new("f")).unwrap();
+        assert_eq!(found, [("a".to_owned(), "1".to_owned()), ("b".to_owned(), " x=y #z ".to_owned())]);
+    }
+
+    #[test]
+    fn a_malformed_line_is_named_by_its_number_only() {
+        let error = parse_file("a=1\nhunter2\n", Path::new("f")).unwrap_err();
+        assert_eq!(error.message(), "f, line 2: write it as KEY=VALUE");
+    }
+
+    #[test]
+    fn an_oversized_file_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(MAX_FILE_BYTES + 1).unwrap();
+        assert!(read(file.path()).unwrap_err().message().contains("more than"));
+    }
+}

@@ -1,0 +1,41 @@
+//! Finds the snapshot that the options name.
+
+use crate::cli::ShowArgs;
+use coffer_repo::{Listed, Repository, SnapshotInfo, SnapshotMeta, SnapshotStatus};
+use coffer_stdx::{Error, ErrorKind, Result};
+
+/// The committed snapshots with this label and timestamp; at least one. Their infos may be damaged.
+pub(super) async fn matching(repository: &Repository, label: &str, timestamp: Option<&str>) -> Result<Vec<Listed>> {
+    let mut found = repository.summaries(vec![label.to_owned()]).await?;
+    found.retain(|Listed { entry, .. }| {
+        entry.status != SnapshotStatus::Incomplete && timestamp.is_none_or(|wanted| wanted == entry.timestamp)
+    });
+    if found.is_empty() {
+        let (name, of) = (&repository.info().name, timestamp.map(|time| format!(" of {time}")).unwrap_or_default());
+        return Err(Error::invalid(format!(
+            "repository '{name}' has no snapshot '{label}'{of}, or it is incomplete; see `cofferctl repository list`"
+        )));
+    }
+    Ok(found)
+}
+
+/// The one snapshot that `show` or `export` is about.
+pub(super) async fn find(repository: &Repository, args: &ShowArgs) -> Result<(Listed, SnapshotInfo)> {
+    let mut found = matching(repository, &args.snapshot, args.timestamp.as_deref()).await?;
+    if found.len() > 1 {
+        let times: Vec<&str> = found.iter().map(|listed| listed.entry.timestamp.as_str()).collect();
+        let (label, times) = (&args.snapshot, times.join(", "));
+        return Err(Error::invalid(format!("label '{label}' has several snapshots; choose with --timestamp: {times}")));
+    }
+    let listed = found.remove(0);
+    let id = coffer_repo::SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
+    Ok((listed, repository.read_info(&id).await?))
+}
+
+/// The tables and views of a snapshot. A missing meta is damage.
+pub(super) async fn meta(repository: &Repository, info: &SnapshotInfo) -> Result<SnapshotMeta> {
+    repository.read_meta(info).await.map_err(|error| match error.kind() {
+        ErrorKind::NotFound => Error::corrupt(format!("snapshot '{}' is damaged: {error}", info.label)),
+        _ => error,
+    })
+}
