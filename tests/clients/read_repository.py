@@ -11,10 +11,15 @@ LOCATION is the folder `__coffer_repository_<name>`, or a copy of it. An error n
 with all that does not depend on it and ends with exit code 1. What could be read of such a table stays in
 DIR/<table>.parquet.incomplete. The memory it takes is that of one tablet.
 
-Needs: pip install blake3 pyarrow
+An encrypted repository needs its passphrase: in a file named by --key-file, or in the variable COFFER_PASSPHRASE.
+
+Needs: pip install blake3 pyarrow; for an encrypted repository also argon2-cffi and cryptography
 """
 import argparse
+import hmac
+import io
 import json
+import os
 import re
 import struct
 import sys
@@ -64,6 +69,113 @@ def going_on(problems):
         problems.append(problem)
 
 
+# --- Encryption (section 12) ------------------------------------------------------------------------------------------
+
+STORED_CHUNK, PLAIN_CHUNK = 65536, 65488
+# The folder and the master key of the repository, once an encrypted one is open.
+unlocked = None
+
+
+def hkdf(master, salt, info):
+    """32 bytes of HKDF-SHA256."""
+    from cryptography.hazmat.primitives.hashes import SHA256
+    from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+    return HKDF(SHA256(), 32, salt, info).derive(master)
+
+
+def decrypt(key, index, data, associated):
+    """None if authentication fails."""
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+    try:
+        return AESGCM(key).decrypt(struct.pack("<QI", index, 0), data, associated)
+    except InvalidTag:
+        return None
+
+
+def unwrap(path, passphrase):
+    """The master key in a key object, or None if the passphrase is wrong."""
+    from argon2.low_level import Type, hash_secret_raw
+    expect(path.stat().st_size <= 4096, "is too large")
+    data = path.read_bytes()
+    expect(blake3(data).hexdigest() == path.name, "damaged, the BLAKE3 is not that of the name")
+    key = json.loads(data)
+    check_version(key["format"], 2)
+    expect(key["kdf"] == "argon2id", f"key derivation {key['kdf']!r} is not known")
+    memory, passes, lanes = (key["cost"][name] for name in ("memory_kib", "passes", "lanes"))
+    expect(1 <= passes <= 16 and 1 <= lanes <= 16 and 8 * lanes <= memory <= 262144, "its cost is out of bounds")
+    salt = bytes.fromhex(key["salt"])
+    expect(len(salt) == 16, "its salt does not have 16 bytes")
+    wrapping_key = hash_secret_raw(passphrase, salt, passes, memory, lanes, 32, Type.ID)
+    master = decrypt(wrapping_key, 0, bytes.fromhex(key["wrapped"]), b"")
+    if master:
+        values = [key["format"], key["key_id"], key["kdf"], memory, passes, lanes, key["salt"], key["wrapped"]]
+        signed = "".join(f"{value}\n" for value in values).encode()
+        expect(hmac.digest(hkdf(master, b"", b"coffer key object"), signed, "sha256").hex() == key["mac"], "wrong `mac`")
+    return master
+
+
+def unlock(root, key_id, passphrase, problems):
+    global unlocked
+    expect(passphrase, "missing encryption key: give --key-file or set COFFER_PASSPHRASE")
+    tried = 0
+    for path in sorted(root.glob("keys/" + "[0-9a-f]" * 64))[:16]:
+        with going_on(problems), reading(f"keys/{path.name}"):
+            master = unwrap(path, passphrase)
+            tried += 1
+            if master and hkdf(master, b"", b"coffer key id")[:16].hex() == key_id:
+                unlocked = root, master
+                return
+    raise Problem("wrong encryption key" if tried else "there is no intact key object")
+
+
+class Decrypted(io.RawIOBase):
+    """The plaintext of an encrypted object as a seekable file. Only the chunks that are read must be intact."""
+
+    def __init__(self, path):
+        self.file, self.at, self.salt, self.key = path.open("rb"), 0, None, None
+        self.info = b"coffer object " + path.relative_to(unlocked[0]).as_posix().encode()
+
+    def close(self):
+        if hasattr(self, "file"):
+            self.file.close()
+        super().close()
+
+    def seek(self, offset, whence=0):
+        if whence == 2:
+            full, rest = divmod(self.file.seek(0, 2), STORED_CHUNK)
+            expect(rest >= 48, "damaged, no encrypted object has its size")
+            offset += full * PLAIN_CHUNK + rest - 48
+        self.at = offset
+        return offset
+
+    def chunk(self, index, to_the_end):
+        self.file.seek(index * STORED_CHUNK)
+        header = self.file.read(32)
+        expect(len(header) == 32, f"damaged, truncated at chunk {index}")
+        magic, length, salt = struct.unpack("<4sI24s", header)
+        expect(magic == b"CFRE" and length <= PLAIN_CHUNK and self.salt in (None, salt), f"damaged at chunk {index}")
+        self.salt, self.key = salt, self.key or hkdf(unlocked[1], salt, self.info)
+        plain = decrypt(self.key, index, self.file.read(length + 16), header)
+        expect(plain is not None, f"damaged, chunk {index} fails authentication")
+        expect(length == PLAIN_CHUNK or not to_the_end or not self.file.read(1), "damaged, bytes follow the last chunk")
+        return plain
+
+    def read(self, size=-1):
+        data, is_last = bytearray(), False
+        while len(data) != size and not is_last:
+            index, skip = divmod(self.at, PLAIN_CHUNK)
+            plain = self.chunk(index, size < 0)
+            piece = plain[skip:] if size < 0 else plain[skip:skip + size - len(data)]
+            data += piece
+            self.at, is_last = self.at + len(piece), len(plain) < PLAIN_CHUNK
+        return bytes(data)
+
+
+def open_object(path):
+    return Decrypted(path) if unlocked else path.open("rb")
+
+
 # --- Repository, info, meta (sections 1 to 4 of the page) -------------------------------------------------------------
 
 INFO = re.compile(r"__info_(\d{4}(?:-\d\d){5})\.[0-9a-f]{64}")
@@ -75,21 +187,27 @@ def check_version(version, newest):
 
 def read_object(path, size=None):
     """The content of an object whose name ends with its BLAKE3."""
-    data = path.read_bytes()
+    with open_object(path) as stream:
+        data = stream.read()
     expect(size in (None, len(data)), f"has {len(data)} bytes instead of {size}")
     expect(blake3(data).hexdigest() == path.name[-64:], "damaged, the BLAKE3 is not that of the name")
     return data
 
 
-def open_repository(root):
+def open_repository(root, passphrase, problems):
     with reading(root / "__repo_info"):
         repository = json.loads((root / "__repo_info").read_bytes())
-        check_version(repository["format"], 1)
+        check_version(repository["format"], 2)
         values = [repository[key] for key in ("format", "id", "name", "created_ms", "pack_target_bytes", "encryption")]
         check = blake3("".join(f"{value}\n" for value in values).encode()).hexdigest()
         expect(check == repository["check"], "damaged, `check` is not the BLAKE3 of the values")
-        expect(repository["encryption"] == "none", f"encryption {repository['encryption']!r} is not known")
+        cipher, _, key_id = repository["encryption"].partition(":")
+        expect((repository["format"], cipher) in [(1, "none"), (2, "aes-256-gcm")], f"encryption {cipher!r} is not known")
         expect(root.name == f"__coffer_repository_{repository['name']}", f"is of repository {repository['name']}")
+    if cipher == "none":
+        expect(passphrase is None, "the repository is not encrypted, but a passphrase was given")
+    else:
+        unlock(root, key_id, passphrase, problems)
     return repository
 
 
@@ -192,7 +310,7 @@ def read_manifest(folder, info, entry):
 # --- Packs (section 6) ------------------------------------------------------------------------------------------------
 
 def open_pack(root, pack):
-    return (root / "packs" / pack[:16] / pack[16:18] / pack).open("rb")
+    return open_object(root / "packs" / pack[:16] / pack[16:18] / pack)
 
 
 def read_blob(root, file):
@@ -478,13 +596,18 @@ def main():
     parser.add_argument("label", nargs="?")
     parser.add_argument("timestamp", nargs="?", default="")
     parser.add_argument("--to", type=Path, metavar="DIR", help="a new folder")
+    parser.add_argument("--key-file", type=Path, metavar="FILE", help="holds the passphrase")
     arguments = parser.parse_args()
     if arguments.to and not arguments.label:
         parser.error("--to needs the label of a snapshot")
 
     root, problems = arguments.location.resolve(), []
     with going_on(problems):
-        repository = open_repository(root)
+        passphrase = os.environb.get(b"COFFER_PASSPHRASE") or None
+        if arguments.key_file:
+            with reading(arguments.key_file):
+                passphrase = re.sub(rb"\r?\n\Z", b"", arguments.key_file.read_bytes())
+        repository = open_repository(root, passphrase, problems)
         infos = [path for path in sorted(root.glob("__ss_*/__info_*")) if INFO.fullmatch(path.name)]
         if arguments.label:
             infos = [path for path in infos if path.parent.name == f"__ss_{arguments.label}"

@@ -5,4 +5,5 @@ pub mod backends;
 pub mod config;
 pub mod key_management;
 pub mod keyring;
+pub mod protection;
 pub mod replica;

@@ -1,6 +1,8 @@
-//! End-to-end tests of accounts, secrets, TLS and unauthenticated access.
+//! End-to-end tests of accounts, secrets, encrypted and locked repositories, TLS and unauthenticated access.
 
 mod accounts;
+mod encryption;
+mod object_lock;
 mod secrets;
 mod strangers;
 mod tls;

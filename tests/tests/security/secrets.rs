@@ -39,7 +39,7 @@ const SHOWS: [&str; 16] = [
 ];
 
 /// Files below a directory that hold a text, and do not have this name.
-fn found_below(dir: &Path, text: &[u8], but: &str) -> anyhow::Result<Vec<String>> {
+pub(crate) fn found_below(dir: &Path, text: &[u8], but: &str) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();

@@ -106,8 +106,10 @@ async fn look(meta: &Meta, backends: &Backends, repository: &Repository) {
         let mut spec = meta.view(|state| backends.storage(state, repository, (&config.host, 0)))?;
         spec.patience_ms = u32::try_from(LOOK_WITHIN.as_millis()).unwrap_or(u32::MAX) / 2;
         let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
-        let store = coffer_store::open_aside(&spec, &access).await?;
-        coffer_repo::Repository::open(store, &repository.remote_name).await.map(|_| ())
+        let (store, credential) = crate::protection::connect(&spec, &access).await?;
+        let open = coffer_repo::Repository::open_with(store, &repository.remote_name, &credential).await?;
+        // Jobs work without the key object, so its loss would otherwise show only after the cluster's.
+        open.check_keys().await?.into_iter().next().map_or(Ok(()), |(_, problem)| Err(problem))
     };
     let late = || Error::timeout(format!("no answer within {} s", LOOK_WITHIN.as_secs()));
     let outcome = retry::within(LOOK_WITHIN, late, opening).await;

@@ -171,7 +171,7 @@ impl Backends {
     }
 
     /// How to reach the storage of a repository: brokers that are alive first, those on the host `near` before others;
-    /// among equals `turn` decides, so that work spreads.
+    /// among equals `turn` decides, so that work spreads. Open it with [`crate::protection::connect`].
     pub fn storage(
         &self,
         state: &State,
@@ -179,9 +179,8 @@ impl Backends {
         (near, turn): (&str, u64),
     ) -> Result<v1::StorageSpec> {
         let mut spec = storage::spec(&self.hub.brokers, &state.brokers, repository, (near, turn))?;
-        spec.properties = self.hub.vault.open(&repository.properties)?.into_iter().collect();
         spec.limit = self.hub.limit(state, repository);
-        Ok(spec)
+        crate::protection::with_properties(spec, self.hub.vault.open(&repository.properties)?)
     }
 
     /// Seals and opens the secrets of repositories.

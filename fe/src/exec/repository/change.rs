@@ -8,9 +8,11 @@
 //! location stays. Secrets are sealed before they go into the log.
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, removal, translated};
-use super::{folder, overlap, store, target, within};
+use super::protection::{check_lock, check_names, take_credential};
+use super::{connect, folder, overlap, store, target, within};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
+use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE, key_properties, object_lock};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::command::{AlteredRepository, Command, NewRepository};
 use coffer_fe_meta::error::{Context as _, Error, Result};
@@ -18,7 +20,7 @@ use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::{CreateRepository, Properties, RepositoryAccess};
 use coffer_proto::ids::RepositoryId;
-use coffer_repo::Opened;
+use coffer_repo::{Credential, Opened, probe_object_lock};
 use coffer_stdx::time::now_ms;
 use coffer_store::{hdfs, s3};
 use std::time::Duration;
@@ -29,7 +31,9 @@ const CLEAN_WITHIN: Duration = Duration::from_secs(10);
 /// CREATE [READ ONLY] REPOSITORY.
 pub async fn create(context: &Context, statement: CreateRepository) -> Result<Answer> {
     let if_not_exists = statement.if_not_exists;
+    context.meta.view(|state| check_names(state, &statement.properties))?;
     let (mut wanted, given, removes) = wanted(statement)?;
+    check_lock(&wanted)?;
     let _location_lock = folder::lock(&wanted.location).await;
     let is_known = context.meta.view(|state| {
         let known = state.find_repository(&wanted.name).is_some();
@@ -48,8 +52,11 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<An
     if removes {
         context.meta.view(|state| overlap::check(&wanted, state.repositories.values()))?;
     }
-    let proven = within("it", prove(context, &wanted, given, removes)).await;
-    let (remote_name, opened) = proven.context(|| format!("Failed to create repository: {}", target(&wanted)))?;
+    let credential = within("the key file", take_credential(&mut wanted.properties)).await?;
+    let proven = within("it", prove(context, &wanted, (given, removes), &credential)).await;
+    let (open, opened) = proven.context(|| format!("Failed to create repository: {}", target(&wanted)))?;
+    let remote_name = open.info().name.clone();
+    wanted.properties.extend(open.master_key().map(key_properties).unwrap_or_default());
     let info = match opened {
         Opened::Created => String::new(),
         Opened::Attached => format!(
@@ -128,7 +135,7 @@ fn check_removal(access: &RepositoryAccess, read_only: bool) -> Result<()> {
 
 /// No endpoint holds a password either; the error does not repeat it.
 fn check_properties(properties: &Properties) -> Result<()> {
-    match properties.iter().find(|(_, value)| holds_password(value)) {
+    match properties.iter().find(|(name, value)| *name != PASSPHRASE && holds_password(value)) {
         None => Ok(()),
         Some((name, _)) => Err(Error::invalid(format!(
             "property {name} must not hold a password (scheme://user:password@...): endpoints are shown; give credentials as \
@@ -169,34 +176,41 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
     )))
 }
 
-/// Create or attach, through the path that jobs take; the name it has there.
+/// Create or attach, through the path that jobs take.
 async fn prove(
     context: &Context,
     wanted: &Repository,
-    given: Option<String>,
-    removes: bool,
-) -> Result<(String, Opened)> {
+    (given, removes): (Option<String>, bool),
+    credential: &Credential,
+) -> Result<(coffer_repo::Repository, Opened)> {
     let store = store(context, wanted).await?;
+    if !wanted.read_only && object_lock(&wanted.properties)?.is_some() {
+        probe_object_lock(&*store, &wanted.remote_name).await?;
+    }
     if removes {
-        let wiped = coffer_repo::Repository::wipe(store.clone(), &wanted.remote_name, &wanted.name).await;
+        let wiped =
+            coffer_repo::Repository::wipe_with(store.clone(), &wanted.remote_name, &wanted.name, credential).await;
         wiped.context(|| DELETE_IF_EXISTS)?;
     }
     let name = match given {
         Some(name) => name,
         None => folder::resolve(context, wanted, &*store).await?,
     };
-    let opened = match wanted.read_only {
-        true => coffer_repo::Repository::open(store, &name).await.map(|_| Opened::Attached)?,
-        false => coffer_repo::Repository::create(store, &name, wanted.created_ms).await?.1,
-    };
-    Ok((name, opened))
+    if !wanted.read_only {
+        return coffer_repo::Repository::create_with(store, &name, wanted.created_ms, credential).await;
+    }
+    let open = coffer_repo::Repository::open_with(store, &name, credential).await?;
+    open.check_not_downgraded().await?;
+    Ok((open, Opened::Attached))
 }
 
 /// ALTER REPOSITORY.
 pub async fn alter(context: &Context, name: &str, properties: Properties) -> Result<Answer> {
     let found = context.meta.view(|state| state.find_repository(name).cloned());
     let repository = found.ok_or_else(|| Error::not_found(format!("Repository does not exist: {name}")))?;
+    context.meta.view(|state| check_names(state, &properties))?;
     let (limits, mut properties) = limits(properties)?;
+    let credential = within("the key file", take_credential(&mut properties)).await?;
     if removal(&mut properties)? {
         return Err(Error::invalid(format!("{DELETE_IF_EXISTS} is of CREATE REPOSITORY: ALTER removes nothing")));
     }
@@ -214,12 +228,39 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
         let others: Vec<String> = others.filter(|other| !properties.contains_key(*other)).cloned().collect();
         properties.extend(others.into_iter().map(|other| (other, String::new())));
     }
-    if !properties.is_empty() {
-        let altered = altered(&repository, &properties);
-        let proven = within("it", prove_again(context, &altered)).await;
-        proven.context(|| format!("Repository ping failed with new properties: {}", target(&altered)))?;
+    let mut warnings = misspelt(&repository.location, &properties);
+    let rekeys = !matches!(credential, Credential::None);
+    if rekeys {
+        if !repository.properties.contains_key(CIPHER) {
+            return Err(Error::invalid(format!(
+                "repository {name} is not encrypted, and encryption cannot be added later: create a new repository"
+            )));
+        }
+        // An empty value removes the path of an earlier key file.
+        properties.entry(KEY_FILE.to_owned()).or_default();
     }
-    let warnings = misspelt(&repository.location, &properties);
+    let mut altered = altered(&repository, &properties);
+    check_lock(&altered)?;
+    // Without write access or a usable master key, the passphrase is not a new one: it unlocks the repository again.
+    let sealed_key: Properties =
+        repository.properties.clone().into_iter().filter(|(name, _)| name == MASTER_KEY).collect();
+    let unlocks =
+        rekeys && (repository.read_only || sealed_key.is_empty() || context.backends.vault().lacks_key_of(&sealed_key));
+    if unlocks {
+        let key = within("it", unlock(context, &altered, &credential)).await.context(|| target(&altered))?;
+        altered.properties.extend(key.clone());
+        properties.extend(key);
+    }
+    if !properties.is_empty() {
+        let proven = within("it", prove_again(context, &altered)).await;
+        let open = proven.context(|| format!("Repository ping failed with new properties: {}", target(&altered)))?;
+        if rekeys && !unlocks {
+            let changed = within("it", open.change_passphrase(&credential)).await;
+            warnings.extend(changed.context(|| {
+                format!("the passphrase of {} may be the old or the new one; run the statement again", target(&altered))
+            })?);
+        }
+    }
     let properties = context.backends.vault().seal(&properties)?;
     let change = AlteredRepository { repository: repository.id, properties, limits };
     context.meta.propose(Command::AlterRepository(change)).await?;
@@ -246,14 +287,26 @@ fn altered(repository: &Repository, changes: &Properties) -> Repository {
 }
 
 /// It must be there already, and take what jobs do.
-async fn prove_again(context: &Context, altered: &Repository) -> Result<()> {
-    let store = store(context, altered).await?;
-    let name = &altered.remote_name;
-    coffer_repo::Repository::open(std::sync::Arc::clone(&store), name).await?;
+async fn prove_again(context: &Context, altered: &Repository) -> Result<coffer_repo::Repository> {
+    let (store, credential) = connect(context, altered).await?;
+    let (name, lock) = (&altered.remote_name, object_lock(&altered.properties)?);
+    let open = coffer_repo::Repository::open_with(store.clone(), name, &credential).await?;
     if !altered.read_only {
-        coffer_repo::Repository::create(store, name, altered.created_ms).await?;
+        coffer_repo::Repository::create_with(store.clone(), name, altered.created_ms, &credential).await?;
+        if lock.is_some() {
+            probe_object_lock(&*store, name).await?;
+        }
     }
-    Ok(())
+    Ok(open.with_object_lock(lock))
+}
+
+/// The master key that `credential` unwraps, as the catalog stores it.
+async fn unlock(context: &Context, repository: &Repository, credential: &Credential) -> Result<Properties> {
+    let mut keyless = repository.clone();
+    keyless.properties.retain(|name, _| name != MASTER_KEY && name != CIPHER);
+    let open =
+        coffer_repo::Repository::open_with(store(context, &keyless).await?, &keyless.remote_name, credential).await?;
+    open.master_key().map(key_properties).ok_or_else(|| Error::bug("a passphrase opened a plain repository"))
 }
 
 /// DROP REPOSITORY. Backups that were cancelled a moment ago get some time to remove what they wrote; then it is told what
@@ -288,7 +341,7 @@ fn left(state: &State, repository: RepositoryId) -> Vec<String> {
              folder of its label",
             job.label, job.timestamp, job.pack_prefix
         )),
-        JobRef::Restore(_) => None,
+        JobRef::Restore(_) | JobRef::Verify(_) => None,
     });
     told.collect()
 }

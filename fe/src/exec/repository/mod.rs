@@ -4,12 +4,13 @@
 //! met, and everything together after [`REPOSITORY_WITHIN`]. Errors name the repository, its location and endpoint, and
 //! the broker.
 //!
-//! Modules: `properties` | `overlap` | `folder` | `change`, `show`.
+//! Modules: `properties`, `protection` | `overlap` | `folder` | `change`, `show`.
 
 mod change;
 mod folder;
 mod overlap;
 pub mod properties;
+mod protection;
 #[cfg(test)]
 mod sample;
 mod show;
@@ -19,8 +20,10 @@ pub(in crate::exec) use overlap::is_same;
 pub use show::{show, show_create};
 
 use crate::exec::context::Context;
+use coffer_fe_cluster::protection::object_lock;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::error::{Context as _, Error, Result};
+use coffer_repo::Credential;
 use coffer_stdx::retry;
 use coffer_store::{LocalAccess, Store};
 use std::sync::Arc;
@@ -38,18 +41,25 @@ const ENDPOINTS: [&str; 6] =
 
 /// The way to a repository's storage, for a statement that somebody waits for.
 async fn store(context: &Context, repository: &Repository) -> Result<Arc<dyn Store>> {
+    Ok(connect(context, repository).await?.0)
+}
+
+/// The same, with the credential that the catalog has for the repository.
+async fn connect(context: &Context, repository: &Repository) -> Result<(Arc<dyn Store>, Credential)> {
     let mut spec = context.meta.view(|state| context.backends.storage(state, repository, (&context.config.host, 0)))?;
     spec.patience_ms = PATIENCE_MS;
     spec.leader = Some(context.meta.mark()?);
     let access = LocalAccess { roots: context.config.local_roots.clone(), conf_dir: context.config.conf_dir.clone() };
-    coffer_store::open_aside(&spec, &access).await
+    coffer_fe_cluster::protection::connect(&spec, &access).await
 }
 
 /// Open a repository of the catalog. Callers put it [`within`] a limit.
 pub async fn open(context: &Context, repository: &Repository) -> Result<coffer_repo::Repository> {
-    let opening =
-        async { coffer_repo::Repository::open(store(context, repository).await?, &repository.remote_name).await };
-    let open = opening.await.context(|| target(repository))?;
+    let opening = async {
+        let (store, credential) = connect(context, repository).await?;
+        coffer_repo::Repository::open_with(store, &repository.remote_name, &credential).await
+    };
+    let open = opening.await.context(|| target(repository))?.with_object_lock(object_lock(&repository.properties)?);
     if !repository.read_only
         && let Err(error) = open.store_info().await
     {

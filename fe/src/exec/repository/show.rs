@@ -1,6 +1,7 @@
 //! SHOW REPOSITORIES and SHOW CREATE REPOSITORY. Secrets are masked.
 
 use super::properties::{REMOTE_NAME, written};
+use super::protection::hide_master_key;
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::privilege::need_admin;
@@ -92,6 +93,7 @@ fn statement(repository: &Repository) -> String {
         quoted(&repository.location)
     );
     let mut properties = masked(&repository.properties);
+    hide_master_key(&mut properties);
     properties.extend(written(repository.limits));
     if repository.remote_name != repository.name {
         properties.insert(REMOTE_NAME.to_owned(), repository.remote_name.clone());

@@ -1,0 +1,140 @@
+//! The encryption and Object Lock properties of a repository in the catalog. No storage or broker ever sees them.
+//!
+//! The catalog holds the master key, sealed like every secret, and not the passphrase. So Argon2 runs only in CREATE and ALTER
+//! REPOSITORY, and a passphrase change needs no second commit point.
+
+use coffer_proto::v1::StorageSpec;
+use coffer_repo::{Credential, MasterKey, ObjectLock};
+use coffer_stdx::{Error, Result};
+use coffer_store::lock::LockMode;
+use coffer_store::{LocalAccess, Store, keyed};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The master key in hex. Only the catalog has it; statements can neither set nor show it.
+pub const MASTER_KEY: &str = "encryption.key.master";
+/// Marks an encrypted repository. It is no secret, so it stays in a definition that was restored without its secrets.
+pub const CIPHER: &str = "encryption.cipher";
+/// Given in statements and never stored.
+pub const PASSPHRASE: &str = "encryption.passphrase";
+/// Given in statements. The path is kept only for SHOW CREATE REPOSITORY.
+pub const KEY_FILE: &str = "encryption.key_file";
+/// How long each new snapshot is locked.
+pub const LOCK_RETENTION: &str = "object_lock.retention";
+/// `governance` or `compliance`.
+pub const LOCK_MODE: &str = "object_lock.mode";
+/// The longest retention that S3 accepts.
+const MAX_RETENTION_DAYS: u64 = 36_500;
+
+type Properties = BTreeMap<String, String>;
+
+/// Whether a property is about encryption or Object Lock, and not for the storage.
+pub fn is_protection_property(name: &str) -> bool {
+    let name = name.trim().to_ascii_lowercase();
+    name.starts_with("encryption") || name.starts_with("object_lock")
+}
+
+/// What the catalog stores about a repository with this master key.
+pub fn key_properties(master: &MasterKey) -> Properties {
+    [(MASTER_KEY.to_owned(), master.reveal_hex()), (CIPHER.to_owned(), "aes-256-gcm".to_owned())].into()
+}
+
+/// Completes `spec` with a repository's unsealed properties.
+pub(crate) fn with_properties(spec: StorageSpec, properties: Properties) -> Result<StorageSpec> {
+    let master = properties.get(MASTER_KEY).map(|hex| MasterKey::from_hex(hex)).transpose()?;
+    if master.is_none() && properties.contains_key(CIPHER) {
+        return Err(Error::denied(format!(
+            "missing encryption key: the repository was restored without it. Give {PASSPHRASE} or {KEY_FILE} with ALTER \
+             REPOSITORY"
+        )));
+    }
+    let properties = properties.into_iter().filter(|(name, _)| !is_protection_property(name)).collect();
+    let spec = StorageSpec { properties, ..spec };
+    Ok(match master {
+        Some(master) => keyed::attach(spec, master.reveal()),
+        None => spec,
+    })
+}
+
+/// The store of a description from `Backends::storage`, and the credential that opens the repository in it.
+pub async fn connect(spec: &StorageSpec, access: &LocalAccess) -> Result<(Arc<dyn Store>, Credential)> {
+    let (spec, key) = keyed::split(spec);
+    let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
+    Ok((coffer_store::open_aside(&spec, access).await?, credential))
+}
+
+/// The lock that new snapshots get.
+pub fn object_lock(properties: &Properties) -> Result<Option<ObjectLock>> {
+    let find = |name: &str| properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
+    let mode = match find(LOCK_MODE) {
+        None => LockMode::Governance,
+        Some(mode) if mode.eq_ignore_ascii_case("governance") => LockMode::Governance,
+        Some(mode) if mode.eq_ignore_ascii_case("compliance") => LockMode::Compliance,
+        Some(mode) => {
+            return Err(Error::invalid(format!("Invalid {LOCK_MODE}: '{mode}'; use governance or compliance")));
+        }
+    };
+    match (find(LOCK_RETENTION), find(LOCK_MODE)) {
+        (Some(period), _) => Ok(Some(ObjectLock { mode, period_ms: period_ms(period)? })),
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(Error::invalid(format!("{LOCK_MODE} needs {LOCK_RETENTION}: set or remove both"))),
+    }
+}
+
+/// The unit is required: a lock that is too long by mistake cannot be shortened.
+fn period_ms(text: &str) -> Result<u64> {
+    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
+    let seconds = units
+        .into_iter()
+        .find_map(|(unit, seconds)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(seconds));
+    seconds.filter(|seconds| (1..=MAX_RETENTION_DAYS * 86_400).contains(seconds)).map(|seconds| seconds * 1_000).ok_or_else(|| {
+        Error::invalid(format!(
+            "Invalid {LOCK_RETENTION}: '{text}'; write a whole number and one of s, m, h, d, such as 30d, from 1s to \
+             {MAX_RETENTION_DAYS}d"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_stdx::secret::is_secret_key;
+
+    fn properties(pairs: &[(&str, &str)]) -> Properties {
+        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn the_storage_gets_no_protection_property() {
+        assert!([MASTER_KEY, PASSPHRASE, KEY_FILE].into_iter().all(is_secret_key));
+        let hex = "ab".repeat(32);
+        let all = properties(&[(MASTER_KEY, &hex), (KEY_FILE, "/k"), (LOCK_RETENTION, "1d"), ("s3.region", "x")]);
+        let (spec, key) = keyed::split(&with_properties(StorageSpec::default(), all).unwrap());
+        assert_eq!(spec.properties.keys().collect::<Vec<_>>(), ["s3.region"]);
+        assert_eq!(key.unwrap(), [0xab; 32][..]);
+    }
+
+    #[test]
+    fn a_definition_without_its_secrets_is_not_taken_for_plain() {
+        let mut restored = key_properties(&MasterKey::from_bytes(&[1; 32]).unwrap());
+        restored.retain(|name, _| !is_secret_key(name));
+        let error = with_properties(StorageSpec::default(), restored).unwrap_err();
+        assert!(error.message().contains("missing encryption key"), "{error}");
+    }
+
+    #[test]
+    fn a_retention_needs_a_unit_and_has_bounds() {
+        let lock = |pairs: &[(&str, &str)]| object_lock(&properties(pairs));
+        assert_eq!(lock(&[(LOCK_RETENTION, "")]), Ok(None));
+        assert_eq!(
+            lock(&[(LOCK_RETENTION, "2h"), (LOCK_MODE, "COMPLIANCE")]),
+            Ok(Some(ObjectLock { mode: LockMode::Compliance, period_ms: 7_200_000 }))
+        );
+        for wrong in ["30", "0d", "-1d", "1M", "36501d", "18446744073709551615d", "d"] {
+            assert!(lock(&[(LOCK_RETENTION, wrong)]).unwrap_err().message().contains(wrong));
+        }
+        assert!(
+            lock(&[(LOCK_MODE, "compliance")]).is_err() && lock(&[(LOCK_RETENTION, "1d"), (LOCK_MODE, "x")]).is_err()
+        );
+    }
+}

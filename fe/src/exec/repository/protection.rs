@@ -1,0 +1,74 @@
+//! The encryption and Object Lock properties of CREATE and ALTER REPOSITORY.
+
+use coffer_fe_cluster::protection::{
+    CIPHER, KEY_FILE, LOCK_MODE, LOCK_RETENTION, MASTER_KEY, PASSPHRASE, is_protection_property, object_lock,
+};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::feature_version;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::Properties;
+use coffer_repo::Credential;
+use coffer_stdx::secret::MASK;
+use std::path::PathBuf;
+
+const KNOWN: [&str; 4] = [PASSPHRASE, KEY_FILE, LOCK_RETENTION, LOCK_MODE];
+
+/// Refuses a misspelt name, which HDFS would ignore and so store plaintext, and any name that an older frontend would misread.
+pub(super) fn check_names(state: &State, properties: &Properties) -> Result<()> {
+    let is_meant = |name: &&String| is_protection_property(name) || name.to_ascii_lowercase().contains("passphrase");
+    for name in properties.keys().filter(is_meant) {
+        if !KNOWN.contains(&name.as_str()) {
+            return Err(Error::invalid(format!("property '{name}' is unknown; use one of {}", KNOWN.join(", "))));
+        }
+        if state.rules < feature_version::PROTECTION {
+            return Err(Error::not_supported(format!(
+                "property {name} needs every frontend to be upgraded: SHOW FRONTENDS lists their versions"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Takes the passphrase out of `properties`, or reads the key file, whose path stays.
+pub(super) async fn take_credential(properties: &mut Properties) -> Result<Credential> {
+    match (properties.remove(PASSPHRASE), properties.get(KEY_FILE)) {
+        (None, None) => Ok(Credential::None),
+        (Some(_), Some(_)) => Err(Error::invalid(format!("give either {PASSPHRASE} or {KEY_FILE}, not both"))),
+        (Some(text), None) if text.is_empty() => Err(Error::invalid(format!(
+            "{PASSPHRASE} cannot be empty, and encryption cannot be turned off: create a new repository without it"
+        ))),
+        (Some(text), None) if text == MASK => Err(Error::invalid(format!(
+            "{PASSPHRASE} is '{MASK}', the mask that SHOW CREATE REPOSITORY prints: give the real passphrase"
+        ))),
+        (Some(text), None) => Ok(Credential::passphrase(&text)),
+        (None, Some(path)) => {
+            let path = PathBuf::from(path);
+            if !path.is_absolute() {
+                return Err(Error::invalid(format!("{KEY_FILE} must be an absolute path on the leading frontend")));
+            }
+            let read = tokio::task::spawn_blocking(move || Credential::key_file(&path)).await;
+            read.map_err(|error| Error::bug(format!("read {KEY_FILE}: {error}")))?
+        }
+    }
+}
+
+/// The Object Lock properties must be valid, and of use for this repository.
+pub(super) fn check_lock(repository: &Repository) -> Result<()> {
+    let scheme = repository.location.split_once("://").map_or("", |(scheme, _)| scheme);
+    if object_lock(&repository.properties)?.is_some() && !coffer_store::s3::SCHEMES.contains(&scheme) {
+        return Err(Error::not_supported(format!(
+            "{LOCK_RETENTION} needs an S3 location, not '{}'",
+            repository.location
+        )));
+    }
+    Ok(())
+}
+
+/// Replaces the master key by the property that a statement would give.
+pub(super) fn hide_master_key(properties: &mut Properties) {
+    properties.remove(MASTER_KEY);
+    if properties.remove(CIPHER).is_some() && !properties.contains_key(KEY_FILE) {
+        properties.insert(PASSPHRASE.to_owned(), MASK.to_owned());
+    }
+}

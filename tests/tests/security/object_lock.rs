@@ -1,0 +1,237 @@
+//! Object Lock on the real S3 server. The bucket is inspected with curl, independently of Coffer's client.
+
+use anyhow::Context;
+use coffer_tests::data::{create, csv, fingerprint};
+use coffer_tests::http::StreamLoad;
+use coffer_tests::s3::S3;
+use coffer_tests::{Cluster, Outcome, Sql, eventually};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::process::Command;
+
+/// A prefix of the bucket that has Object Lock enabled.
+struct Bucket {
+    s3: S3,
+    name: String,
+    prefix: String,
+}
+
+fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
+    let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+    xml.split(&open).skip(1).filter_map(|rest| Some(rest.split_once(&close)?.0)).collect()
+}
+
+impl Bucket {
+    fn of(test: &str) -> Option<Bucket> {
+        let s3 = S3::of(&format!("object_lock::{test}"))?;
+        let prefix = format!("{}-{test}", coffer_stdx::time::now_ms());
+        Some(Bucket { name: format!("{}-locked", s3.bucket), s3, prefix })
+    }
+
+    fn repository(&self, access: &str, properties: &str) -> String {
+        let statement = self.s3.create_repository(access, &format!("{}/{}", self.name, self.prefix));
+        statement.replace("PROPERTIES (", &format!("PROPERTIES ({properties}"))
+    }
+
+    async fn curl(&self, target: &str, arguments: &[&str]) -> anyhow::Result<String> {
+        let mut command = Command::new("curl");
+        command.args(["-sS", "--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user"]);
+        command
+            .arg(format!("{}:{}", self.s3.key, self.s3.secret))
+            .args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        let output =
+            command.args(arguments).arg(format!("{}/{}{target}", self.s3.endpoint, self.name)).output().await?;
+        anyhow::ensure!(output.status.success(), "curl {target}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    /// The keys of all versions, and of all delete markers.
+    async fn versions(&self) -> anyhow::Result<(Vec<String>, Vec<String>)> {
+        let xml = self.curl(&format!("?prefix={}&versions=", self.prefix), &["--fail"]).await?;
+        let keys = |kind| {
+            elements(&xml, kind).into_iter().flat_map(|entry| elements(entry, "Key")).map(str::to_owned).collect()
+        };
+        Ok((keys("Version"), keys("DeleteMarker")))
+    }
+
+    /// The retention date of each object; empty if it has none. The dates sort as text.
+    async fn locks(&self) -> anyhow::Result<BTreeMap<String, String>> {
+        let mut locks = BTreeMap::new();
+        for key in self.versions().await?.0 {
+            let xml = self.curl(&format!("/{key}?retention="), &[]).await?;
+            locks.insert(key, elements(&xml, "RetainUntilDate").concat());
+        }
+        Ok(locks)
+    }
+
+    async fn legal_hold(&self, key: &str, status: &str) -> Outcome {
+        let body = format!("<LegalHold><Status>{status}</Status></LegalHold>");
+        let arguments = ["--fail", "-X", "PUT", "-H", "Content-Type: application/xml", "--data-binary", &body];
+        self.curl(&format!("/{key}?legal-hold="), &arguments).await.map(drop)
+    }
+}
+
+async fn loaded() -> anyhow::Result<(Cluster, Sql)> {
+    let cluster = Cluster::builder().start().await?;
+    let mut sql = cluster.sql();
+    sql.run("CREATE DATABASE d").await?;
+    sql.run(&create("d.t", 2, 1)).await?;
+    StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(1, 0, 2_000)).await?;
+    Ok((cluster, sql))
+}
+
+async fn back_up(sql: &mut Sql, label: &str) -> Outcome {
+    sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r PROPERTIES ('type' = 'incremental')")).await?;
+    sql.job_finished("SHOW BACKUP FROM d").await.map(drop)
+}
+
+async fn refused(sql: &mut Sql, statement: &str, says: &str) -> Outcome {
+    let message = sql.error(statement).await?.message;
+    anyhow::ensure!(message.contains(says), "{statement}: {message}");
+    Ok(())
+}
+
+async fn locks_are_extended_and_respected(bucket: &Bucket, access: &str, key: &str) -> Outcome {
+    let (_cluster, mut sql) = loaded().await?;
+    let create = bucket.repository(access, &format!("{key} 'object_lock.retention' = '1h',"));
+    refused(&mut sql, &create.replace(&bucket.name, &bucket.s3.bucket), "must have Object Lock enabled").await?;
+    sql.run(&create).await?;
+    back_up(&mut sql, "one").await?;
+    let first = bucket.locks().await?;
+    sql.run("ALTER REPOSITORY r SET PROPERTIES ('object_lock.retention' = '2h')").await?;
+    back_up(&mut sql, "two").await?;
+    sql.run("ALTER REPOSITORY r SET PROPERTIES ('object_lock.retention' = '30m')").await?;
+    back_up(&mut sql, "three").await?;
+    sql.run("ALTER SNAPSHOT two ON r SET ('hold' = 'true')").await?;
+
+    let locks = bucket.locks().await?;
+    let newest = locks.iter().find(|(key, _)| key.contains("__ss_two/__info_")).context("no info")?.1;
+    assert!(first.keys().any(|key| key.contains("/packs/")) && first.values().all(|until| until < newest), "{first:?}");
+    for (key, until) in &locks {
+        if ["/holds/", "/leases/", "/__probe_", ".4294967295."].iter().any(|part| key.contains(part)) {
+            assert_eq!(until, "", "{key}");
+        } else if key.contains("__ss_one/") || key.contains("__ss_three/") {
+            assert!(!until.is_empty() && until < newest, "{key}: {until}");
+        } else {
+            assert_eq!(until, newest, "{key}");
+        }
+    }
+
+    refused(&mut sql, "DROP SNAPSHOT one ON r", "locked by S3 Object Lock until").await?;
+    sql.run("DROP REPOSITORY r").await?;
+    refused(&mut sql, &bucket.repository("S3", &format!("{key} 'delete_if_exists' = 'true',")), "locked by S3").await?;
+    sql.run(&bucket.repository(access, key)).await?;
+    refused(&mut sql, "DROP SNAPSHOT one ON r", "locked by S3 Object Lock until").await?;
+    sql.run("PRUNE REPOSITORY r").await?;
+    let hidden = bucket.versions().await?.1;
+    assert!(hidden.iter().all(|key| key.contains("/__probe_")), "{hidden:?}");
+
+    if !key.is_empty() {
+        sql.run("ALTER REPOSITORY r SET PROPERTIES ('encryption.passphrase' = 'second')").await?;
+        assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("old key object"));
+        let keys = bucket.locks().await?;
+        assert!(keys.iter().any(|(key, until)| key.contains("/keys/") && !locks.contains_key(key) && until == newest));
+        sql.run("DROP REPOSITORY r").await?;
+        refused(&mut sql, &bucket.repository(access, key), "wrong encryption key").await?;
+        sql.run(&bucket.repository(access, "'encryption.passphrase' = 'second',")).await?;
+    }
+    let (rows, timestamp) = (fingerprint(&mut sql, "d.t").await?, sql.timestamp("r", "one").await?);
+    sql.run("DROP TABLE d.t").await?;
+    sql.run(&format!(
+        "RESTORE SNAPSHOT d.one FROM r PROPERTIES ('backup_timestamp' = '{timestamp}', 'replication_num' = '1')"
+    ))
+    .await?;
+    sql.job_finished("SHOW RESTORE FROM d").await?;
+    assert_eq!(fingerprint(&mut sql, "d.t").await?, rows);
+    Ok(())
+}
+
+async fn space_is_freed_after_the_lock(bucket: &Bucket, access: &str) -> Outcome {
+    let (cluster, mut sql) = loaded().await?;
+    sql.run(&bucket.repository(access, "'object_lock.retention' = '10s', 'object_lock.mode' = 'compliance',")).await?;
+    back_up(&mut sql, "one").await?;
+    let pack = bucket.versions().await?.0.into_iter().find(|key| key.contains("/packs/")).context("no pack")?;
+    assert!(bucket.curl(&format!("/{pack}?retention="), &[]).await?.contains("COMPLIANCE"));
+    // A lock that outlasts the snapshot's, and ends when the test says.
+    bucket.legal_hold(&pack, "ON").await?;
+    let warnings = eventually("the snapshot's lock expires", Duration::from_secs(90), || async {
+        let mut sql = cluster.sql();
+        sql.run("DROP SNAPSHOT one ON r").await?;
+        Ok(sql.table("SHOW WARNINGS").await?.concat().concat())
+    })
+    .await?;
+    assert!(warnings.contains("still locked"), "{warnings}");
+    for statement in ["EXPLAIN PRUNE REPOSITORY r", "PRUNE REPOSITORY r"] {
+        let rows = sql.query(statement).await?;
+        let kept = rows.iter().find(|row| row.get("Action") == "KEEP").with_context(|| format!("{rows:?}"))?;
+        assert!(pack.contains(kept.get("Path")) && kept.get("Reason").contains("locked"), "{rows:?}");
+    }
+    let (versions, hidden) = bucket.versions().await?;
+    assert!(versions.contains(&pack) && !hidden.contains(&pack), "{versions:?} {hidden:?}");
+
+    bucket.legal_hold(&pack, "OFF").await?;
+    sql.run("PRUNE REPOSITORY r").await?;
+    let (mut left, hidden) = bucket.versions().await?;
+    left.extend(hidden);
+    left.retain(|key| !key.ends_with("/__repo_info") && !key.contains("/__probe_"));
+    assert_eq!(left, [""; 0]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_locked_snapshots_and_a_repaired_pack_is_locked_again() -> Outcome {
+    let Some(bucket) = Bucket::of("retention_keeps_locked_snapshots_and_a_repaired_pack_is_locked_again") else {
+        return Ok(());
+    };
+    let (cluster, mut sql) = loaded().await?;
+    sql.run(&bucket.repository("S3", "'encryption.passphrase' = 'p', 'object_lock.retention' = '1h',")).await?;
+    sql.run("CREATE BACKUP SCHEDULE s FOR DATABASE d TO r EVERY 1 WEEK PROPERTIES ('keep_last' = '1')").await?;
+    let mut label = "NULL".to_owned();
+    for _ in 0..2 {
+        sql.run("RUN BACKUP SCHEDULE s").await?;
+        let ended = eventually("the run and its retention end", Duration::from_secs(120), || async {
+            let row = cluster.sql().query("SHOW BACKUP SCHEDULES").await?.remove(0);
+            let is_done = row.get("Activity") == "IDLE" && row.get("LastSnapshot") != label;
+            anyhow::ensure!(is_done && row.get("LastError") == "NULL", "{row:?}");
+            Ok(row.get("LastSnapshot").to_owned())
+        });
+        label = ended.await?;
+    }
+    assert_eq!(sql.query("SHOW SNAPSHOT ON r").await?.len(), 2);
+
+    let before = bucket.locks().await?;
+    let pack = before.keys().find(|key| key.contains("/packs/")).context("no pack")?;
+    bucket.curl(&format!("/{pack}"), &["--fail", "-X", "PUT", "--data-binary", "damage"]).await?;
+    assert_eq!(bucket.locks().await?[pack], "");
+    sql.run(&format!("REPAIR SNAPSHOT `{label}` ON r")).await?;
+    assert_eq!(sql.job_finished("SHOW VERIFY").await?.get("Status"), "[OK]");
+    let after = bucket.locks().await?;
+    assert!(!after[pack].is_empty() && after[pack] == before[pack], "{after:?}");
+    let records: Vec<_> = after.iter().filter(|(key, _)| key.contains("/verification/")).collect();
+    assert!(!records.is_empty() && records.iter().all(|(_, until)| until.is_empty()), "{records:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_hold_without_a_broker() -> Outcome {
+    let Some(bucket) = Bucket::of("locks_hold_without_a_broker") else { return Ok(()) };
+    locks_are_extended_and_respected(&bucket, "S3", "").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_hold_encrypted_through_a_broker() -> Outcome {
+    let Some(bucket) = Bucket::of("locks_hold_encrypted_through_a_broker") else { return Ok(()) };
+    locks_are_extended_and_respected(&bucket, "BROKER local_broker", "'encryption.passphrase' = 'first',").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_frees_versions_without_a_broker() -> Outcome {
+    let Some(bucket) = Bucket::of("prune_frees_versions_without_a_broker") else { return Ok(()) };
+    space_is_freed_after_the_lock(&bucket, "S3").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prune_frees_versions_through_a_broker() -> Outcome {
+    let Some(bucket) = Bucket::of("prune_frees_versions_through_a_broker") else { return Ok(()) };
+    space_is_freed_after_the_lock(&bucket, "BROKER local_broker").await
+}
