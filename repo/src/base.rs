@@ -18,7 +18,7 @@ const MIN_SPARSE_WASTE: u64 = 8 << 20;
 pub struct BaseIndex {
     /// Their readable manifest parts.
     pub parts: Vec<BasePart>,
-    /// Referenced packs that are missing, truncated or about to be deleted.
+    /// Referenced packs that are missing, truncated, damaged or about to be deleted.
     pub unusable: BTreeSet<PackId>,
     /// Packs of which the bases reference only a small share.
     pub sparse: BTreeSet<PackId>,
@@ -66,9 +66,9 @@ impl Repository {
         if all.packs.is_empty() {
             return Ok(index);
         }
-        let deletions = self.pending_deletions().await?;
+        let (deletions, health) = futures::try_join!(self.pending_deletions(), self.health())?;
         let stored = self.packs_of(&all.jobs()).await?;
-        index.unusable = all.unusable(&deletions, &stored);
+        index.unusable = all.unusable(&deletions, &health, &stored);
         for (pack, usage) in &all.packs {
             let size = stored.get(pack).map_or(0, |stat| stat.bytes);
             if usage.bytes < size / SPARSE_RATIO && size - usage.bytes >= MIN_SPARSE_WASTE {

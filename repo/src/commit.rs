@@ -12,8 +12,8 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use futures::FutureExt;
 
-const ADVICE: &str = "This happens when a job is paused for longer than repository_lease_s, or when files are deleted from \
-                      outside. Run the backup again";
+const ADVICE: &str = "This happens when a job is paused for longer than repository_lease_s, or when files are deleted or \
+                      changed from outside. Run the backup again";
 
 impl Repository {
     /// Writes the info, with `totals` and `shared_prefixes` taken from the manifests. Idempotent. Only after it succeeds may
@@ -40,7 +40,8 @@ impl Repository {
             self.check_no_unannounced_drop(base).await?;
         }
         self.check_references(&info, &references).await?;
-        self.check_own_folder(&info).await
+        self.check_own_folder(&info).await?;
+        self.lock_snapshot(&info, references.packs.keys().copied().collect()).await
     }
 
     /// A commit that is repeated after a fail-over must not bring back a snapshot that was dropped in between.
@@ -56,9 +57,9 @@ impl Repository {
     }
 
     async fn check_references(&self, info: &SnapshotInfo, references: &References) -> Result<()> {
-        let deletions = self.pending_deletions().await?;
+        let (deletions, health) = futures::try_join!(self.pending_deletions(), self.health())?;
         let stored = self.packs_of(&references.jobs()).await?;
-        let pack = references.unusable(&deletions, &stored).first().map(|pack| self.layout.pack(pack));
+        let pack = references.unusable(&deletions, &health, &stored).first().map(|pack| self.layout.pack(pack));
         let lost = pack.or_else(|| {
             let names = info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]);
             names
@@ -68,7 +69,7 @@ impl Repository {
         let Some(path) = lost else { return Ok(()) };
         self.check_there().await?;
         Err(Error::conflict(format!(
-            "cannot commit snapshot '{}': '{path}' is missing, truncated or being deleted. {ADVICE}",
+            "cannot commit snapshot '{}': '{path}' is missing, truncated, damaged or being deleted. {ADVICE}",
             info.label
         )))
     }

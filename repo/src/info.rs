@@ -2,10 +2,10 @@
 
 use crate::checksum::Checksum;
 use crate::layout::{PackPrefix, SnapshotId};
-use crate::{FORMAT_VERSION, check_version};
+use crate::{ENCRYPTED_VERSION, FORMAT_VERSION, check_version};
 use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Largest `__repo_info`.
 pub const MAX_REPO_INFO_BYTES: u64 = 64 << 10;
@@ -13,6 +13,8 @@ pub const MAX_REPO_INFO_BYTES: u64 = 64 << 10;
 pub const MAX_INFO_BYTES: u64 = 64 << 20;
 /// The only value of [`RepositoryInfo::encryption`] in format version 1.
 pub const NOT_ENCRYPTED: &str = "none";
+/// In format version 2, [`RepositoryInfo::encryption`] is this followed by the id of the master key.
+const ENCRYPTED: &str = "aes-256-gcm:";
 
 /// What a repository is. Never changes once written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,7 +29,7 @@ pub struct RepositoryInfo {
     pub created_ms: u64,
     /// Pack size that writers aim at.
     pub pack_target_bytes: u64,
-    /// `none`.
+    /// `none`, or `aes-256-gcm:` and the id of the master key.
     pub encryption: String,
     /// BLAKE3 over the fields above, see [`RepositoryInfo::seal`].
     pub check: Checksum,
@@ -48,6 +50,16 @@ impl RepositoryInfo {
         .seal()
     }
 
+    /// The same repository, encrypted under the master key with this id.
+    pub(crate) fn encrypted(self, key_id: &str) -> RepositoryInfo {
+        RepositoryInfo { format: ENCRYPTED_VERSION, encryption: format!("{ENCRYPTED}{key_id}"), ..self }.seal()
+    }
+
+    /// The id of the master key; `None` for a plain repository.
+    pub(crate) fn key_id(&self) -> Option<&str> {
+        self.encryption.strip_prefix(ENCRYPTED).filter(|_| self.format == ENCRYPTED_VERSION)
+    }
+
     /// The same with the right [`RepositoryInfo::check`]: the BLAKE3 of the six values as text, each followed by a line
     /// feed, in the order of the fields.
     pub fn seal(self) -> RepositoryInfo {
@@ -61,11 +73,15 @@ impl RepositoryInfo {
 
     /// Read and check. `path` is for error texts.
     pub fn parse(bytes: &[u8], path: &str) -> Result<RepositoryInfo> {
-        let info: RepositoryInfo = parse_json(bytes, path, FORMAT_VERSION)?;
+        let info: RepositoryInfo = parse_json(bytes, path, ENCRYPTED_VERSION)?;
+        if info.format == ENCRYPTED_VERSION && info.encryption == NOT_ENCRYPTED {
+            let text = format!("'{path}': format version {ENCRYPTED_VERSION} without encryption is not supported");
+            return Err(Error::not_supported(text));
+        }
         if info.check != info.expected_check() {
             return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 inside it")));
         }
-        if info.encryption != NOT_ENCRYPTED {
+        if info.key_id().is_none() && info.encryption != NOT_ENCRYPTED {
             let text = format!("'{path}': encryption '{}' is not supported by this Coffer", info.encryption);
             return Err(Error::not_supported(text));
         }
@@ -215,7 +231,7 @@ pub(crate) struct StoredInfo<T> {
     pub(crate) reused_bytes: u64,
 }
 
-/// How a snapshot was requested. Older snapshots record none of this.
+/// How a snapshot was requested, and of what. Older snapshots record none of this.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The repository's name in the cluster that made the backup.
@@ -227,6 +243,9 @@ pub struct Origin {
     /// Whether ON or EXCLUDE left out part of the database.
     #[serde(default, skip_serializing_if = "is_default")]
     pub partial: bool,
+    /// The properties that the database had.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub database_properties: BTreeMap<String, String>,
     /// The schedule that started the backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleTag>,

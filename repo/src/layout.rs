@@ -3,6 +3,7 @@
 //! ```text
 //! __coffer_repository_<name>/
 //!   __repo_info
+//!   keys/<b3>                                      only in an encrypted repository
 //!   packs/<prefix>/<aa>/<pack id>                  pack id = <prefix> <aa> <random>, 32 hex digits
 //!   __ss_<label>/__manifest_<timestamp>.<n>.<b3>
 //!   __ss_<label>/__meta_<timestamp>.<b3>
@@ -11,6 +12,7 @@
 //!   leases/<name>                                  only while a job runs
 //!   deleting/<b3>                                  only while objects are being deleted
 //!   holds/<label>/<timestamp>
+//!   verification/<b3>                              what verifications have found
 //! ```
 //!
 //! `<prefix>` is a random number drawn once per backup job. So all packs of a job, those of a backend that died before
@@ -30,6 +32,7 @@ use std::str::FromStr;
 const ROOT_PREFIX: &str = "__coffer_repository_";
 const REPO_INFO: &str = "__repo_info";
 const PROBE_PREFIX: &str = "__probe_";
+const KEYS: &str = "keys";
 const PACKS: &str = "packs";
 const SNAPSHOT_PREFIX: &str = "__ss_";
 const MANIFEST_PREFIX: &str = "__manifest_";
@@ -377,6 +380,26 @@ impl Layout {
         format!("{}/{REPO_INFO}", self.root)
     }
 
+    /// The folder of the key objects.
+    pub fn keys(&self) -> String {
+        format!("{}/{KEYS}", self.root)
+    }
+
+    pub(crate) fn key(&self, checksum: &Checksum) -> String {
+        format!("{}/{checksum}", self.keys())
+    }
+
+    pub(crate) fn parse_key(&self, path: &str) -> Option<Checksum> {
+        path.strip_prefix(&self.keys())?.strip_prefix('/')?.parse().ok()
+    }
+
+    /// The path that an object's encryption key is bound to. `None` for the objects that are never encrypted.
+    pub(crate) fn encrypted_path<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let below = path.strip_prefix(&self.root).and_then(|rest| rest.strip_prefix('/')).unwrap_or(path);
+        let is_key = below.split_once('/').is_some_and(|(folder, _)| folder == KEYS);
+        (below != REPO_INFO && !is_key).then_some(below)
+    }
+
     /// A small object that proves that we may write, read and delete.
     pub fn probe(&self, unique: &str) -> String {
         format!("{}/{PROBE_PREFIX}{unique}", self.root)
@@ -411,6 +434,14 @@ impl Layout {
 
     pub(crate) fn intent(&self, checksum: &Checksum) -> String {
         format!("{}/{checksum}", self.intents())
+    }
+
+    pub(crate) fn health_records(&self) -> String {
+        format!("{}/verification", self.root)
+    }
+
+    pub(crate) fn health_record(&self, checksum: &Checksum) -> String {
+        format!("{}/{checksum}", self.health_records())
     }
 
     pub(crate) fn holds(&self) -> String {

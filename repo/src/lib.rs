@@ -16,8 +16,9 @@
 //! their own name, pack trailers and `__repo_info` against one inside.
 //!
 //! Modules, bottom to top: `checksum`, `layout` | `pack`, `plan`, `body` | `manifest`, `manifest_reader` |
-//! `meta`, `info`, `ownership`, `reuse` | `repository`, `objects`, `snapshots`, `writer`, `survey` | `lease`, `intent`, `guard`,
-//! `hold`, `summary` | `references`, `base`, `commit` | `garbage`, `collector` | `removal`, `cleanup`, `prune`, `wipe`.
+//! `meta`, `info`, `ownership`, `reuse` | `crypto`, `unlock` | `repository`, `objects`, `snapshots`, `writer`, `survey` | `lease`, `intent`, `guard`,
+//! `hold`, `health`, `summary` | `references`, `base`, `commit` | `garbage`, `object_lock`, `keys`, `collector` | `removal`, `cleanup`, `prune`, `wipe` |
+//! `global`, `verify`.
 
 mod base;
 pub mod body;
@@ -25,16 +26,21 @@ pub mod checksum;
 mod cleanup;
 mod collector;
 mod commit;
+pub mod crypto;
 mod garbage;
+mod global;
 mod guard;
+mod health;
 mod hold;
 pub mod info;
 mod intent;
+mod keys;
 pub mod layout;
 mod lease;
 pub mod manifest;
 pub mod manifest_reader;
 pub mod meta;
+mod object_lock;
 mod objects;
 mod ownership;
 pub mod pack;
@@ -48,12 +54,17 @@ pub mod reuse;
 pub mod snapshots;
 mod summary;
 mod survey;
+mod unlock;
+pub mod verify;
 mod wipe;
 mod writer;
 
 pub use base::{BaseIndex, BasePart};
 pub use body::{PackBody, PackFile};
 pub use checksum::Checksum;
+pub use crypto::{Credential, KeyObject, MasterKey};
+pub use global::NewGlobalSnapshot;
+pub use health::SnapshotHealth;
 pub use info::{
     Content, ManifestRef, MetaRef, Origin, PartitionSummary, RepositoryInfo, ScheduleTag, SnapshotInfo, TableSummary,
     Totals, ViewSummary,
@@ -63,10 +74,11 @@ pub use lease::{Lease, NewSnapshot, Remover};
 pub use manifest::{DeleteRecord, FileRecord, ManifestWriter, RowsetRecord, TabletRecord, WrittenPart};
 pub use manifest_reader::ManifestReader;
 pub use meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
+pub use object_lock::probe_object_lock;
 pub use places::repositories_at;
 pub use prune::{PruneItem, PruneReport};
 pub use removal::Removed;
-pub use repository::{Opened, Repository};
+pub use repository::{ObjectLock, Opened, Repository};
 pub use snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
 pub use summary::{Listed, SnapshotSummary};
 
@@ -76,8 +88,14 @@ pub const FORMAT_VERSION: u32 = 1;
 /// The version of the info and the meta of a snapshot with views, LIST partitions, tables of another model than
 /// DUPLICATE KEY, tables that had a DELETE or whose columns were changed. Others are written as [`FORMAT_VERSION`] says, so that older readers take them.
 pub const SNAPSHOT_VERSION: u32 = 2;
-/// The version of a snapshot with a widened SUM column, and the newest that this build reads.
-pub const NEWEST_SNAPSHOT_VERSION: u32 = 3;
+/// The version of a snapshot with a widened SUM column.
+const WIDENED_SUM_VERSION: u32 = 3;
+/// The version of a global snapshot. Older readers would take it for an empty database.
+const GLOBAL_SNAPSHOT_VERSION: u32 = 4;
+/// The newest snapshot version that this build reads.
+pub const NEWEST_SNAPSHOT_VERSION: u32 = GLOBAL_SNAPSHOT_VERSION;
+/// The version of `__repo_info` and the key objects of an encrypted repository.
+pub const ENCRYPTED_VERSION: u32 = 2;
 
 /// Refuse what a newer Coffer wrote; `newest` is what this one reads, `what` names the object.
 fn check_version(found: u32, newest: u32, what: &str) -> coffer_stdx::Result<()> {

@@ -4,7 +4,7 @@
 //! change the meaning of a restore needs a new format version. Ids are those of the cluster that made the backup.
 
 use crate::info::{check_json, is_default, to_json_within};
-use crate::{FORMAT_VERSION, NEWEST_SNAPSHOT_VERSION, SNAPSHOT_VERSION};
+use crate::{FORMAT_VERSION, SNAPSHOT_VERSION, WIDENED_SUM_VERSION};
 use coffer_stdx::Result;
 use coffer_table::{Column, KeyRange, Schema};
 use serde::{Deserialize, Serialize};
@@ -110,7 +110,7 @@ pub struct PartitionMeta {
 pub fn version_for<'a>(tables: impl IntoIterator<Item = (&'a Schema, bool)>) -> u32 {
     let needed = |(schema, had_deletes): (&Schema, bool)| {
         if schema.has_widened_sums() {
-            NEWEST_SNAPSHOT_VERSION
+            WIDENED_SUM_VERSION
         } else if had_deletes || !schema.model.is_duplicate() || schema.past.is_in_files() {
             SNAPSHOT_VERSION
         } else {

@@ -15,6 +15,7 @@ use crate::check_version;
 use crate::checksum::Checksum;
 use bytes::{BufMut, Bytes, BytesMut};
 use coffer_stdx::{Error, Result};
+use serde::{Deserialize, Serialize};
 
 /// Starts every pack.
 pub const MAGIC: &[u8; 8] = b"CFRPACK\n";
@@ -30,7 +31,7 @@ pub const FOOTER_BYTES: u64 = 64;
 pub const MAX_BLOBS: usize = 1 << 16;
 
 /// Where a blob lies in its pack.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobEntry {
     /// Of its bytes.
     pub checksum: Checksum,

@@ -1,5 +1,6 @@
 //! Which packs a set of manifest parts uses, and whether those packs are still usable.
 
+use crate::health::Health;
 use crate::info::Totals;
 use crate::intent::Intent;
 use crate::layout::{PackId, PackPrefix, SnapshotId};
@@ -43,10 +44,11 @@ impl References {
         self.packs.keys().map(PackId::prefix).collect()
     }
 
-    /// Packs that are missing, truncated or about to be deleted. `deletions` must have been read before `stored`.
-    pub(crate) fn unusable(&self, deletions: &Intent, stored: &Packs) -> BTreeSet<PackId> {
+    /// Packs that are missing, truncated, damaged or about to be deleted. `deletions` must have been read before `stored`.
+    pub(crate) fn unusable(&self, deletions: &Intent, health: &Health, stored: &Packs) -> BTreeSet<PackId> {
         let is_usable = |pack, usage: &Usage| {
             !deletions.covers(pack)
+                && !health.packs.contains_key(pack)
                 && stored.get(pack).is_some_and(|stat| stat.bytes > usage.end.saturating_add(FOOTER_BYTES))
         };
         self.packs.iter().filter(|(pack, usage)| !is_usable(*pack, usage)).map(|(pack, _)| *pack).collect()

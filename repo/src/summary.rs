@@ -1,5 +1,6 @@
 //! Lists snapshots with the facts that SHOW SNAPSHOT, retention and RESTORE ... AS OF need.
 
+use crate::health::SnapshotHealth;
 use crate::info::{Content, ScheduleTag, SnapshotInfo, StoredInfo};
 use crate::layout::{SnapshotId, check_label};
 use crate::objects::unless_transient;
@@ -7,14 +8,17 @@ use crate::repository::Repository;
 use crate::snapshots::{Inspected, SnapshotEntry, entry, infos};
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
+use std::collections::BTreeMap;
 
 /// An info without its lists of tables and parts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotSummary {
     /// Label and timestamp.
     pub id: SnapshotId,
-    /// The database's name when the snapshot was taken.
+    /// The database's name when the snapshot was taken. Empty in a global snapshot.
     pub database: String,
+    /// Its properties at that time.
+    pub database_properties: BTreeMap<String, String>,
     /// The database's id in its cluster.
     pub database_id: u64,
     /// The cluster that took it.
@@ -46,6 +50,15 @@ pub struct Listed {
     pub damage: Option<Error>,
     /// Whether it is on hold.
     pub held: bool,
+    /// What verifications have found.
+    pub health: SnapshotHealth,
+}
+
+impl SnapshotSummary {
+    /// Whether it holds accounts and definitions instead of a database.
+    pub fn is_global(&self) -> bool {
+        self.database.is_empty()
+    }
 }
 
 fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummary {
@@ -53,6 +66,7 @@ fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummar
     SnapshotSummary {
         id,
         database: info.database,
+        database_properties: origin.database_properties,
         database_id: info.database_id,
         cluster_id: info.cluster_id,
         backup_time_ms: info.backup_time_ms,
@@ -66,11 +80,13 @@ fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummar
 }
 
 impl Repository {
-    /// The snapshots with these labels. Takes one listing of the holds, one listing per label and one read per snapshot.
+    /// The snapshots with these labels. Beyond a few requests, it takes one listing per label and one read per snapshot.
     pub async fn summaries(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
         let (mut all, holds) = (self.list_labels(labels).await?, self.holds().await?);
+        let mut health = self.health().await?.snapshots;
         for listed in &mut all {
-            listed.held = holds.contains(&SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?);
+            let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
+            (listed.held, listed.health) = (holds.contains(&id), health.remove(&id).unwrap_or_default());
         }
         Ok(all)
     }
@@ -91,8 +107,13 @@ impl Repository {
         let mut found = Vec::new();
         for (timestamp, infos) in infos(self.folder(&label).await?) {
             let id = SnapshotId::new(&label, &timestamp)?;
-            let mut listed =
-                Listed { entry: entry(&label, timestamp, &infos), summary: None, damage: None, held: false };
+            let mut listed = Listed {
+                entry: entry(&label, timestamp, &infos),
+                summary: None,
+                damage: None,
+                held: false,
+                health: SnapshotHealth::default(),
+            };
             if let [info] = &infos[..] {
                 match unless_transient(self.read_stored_info(&id, info).await)? {
                     Ok(stored) => listed.summary = Some(summarize(id, stored)),

@@ -186,10 +186,7 @@ async fn write_shared(store: Arc<dyn Store>) {
         info.meta =
             repository.write_meta(&id, &SnapshotMeta { pack_prefix: job.to_string(), ..sample::meta() }).await.unwrap();
         let schedule = Some(ScheduleTag { id: "a1".to_owned(), name: "hourly".to_owned(), sequence: 5 });
-        repository
-            .commit(info, Origin { repository_name: None, incremental: true, schedule, partial: false }, &[])
-            .await
-            .unwrap();
+        repository.commit(info, Origin { incremental: true, schedule, ..Origin::default() }, &[]).await.unwrap();
     }
     repository.set_hold(&snapshot("held"), true).await.unwrap();
     let dying = Faulty::new(store, |call| {

@@ -26,7 +26,7 @@ pub enum Lane {
     Snapshots,
     /// Uploads.
     Uploads,
-    /// Downloads.
+    /// Downloads and verifications.
     Downloads,
     /// Copies of other replicas.
     Clones,
@@ -79,7 +79,7 @@ pub fn lane(work: &Work) -> Lane {
         | Work::CleanTrash(_) => Lane::Tablets,
         Work::MakeSnapshot(_) | Work::PrepareRestore(_) | Work::Estimate(_) => Lane::Snapshots,
         Work::Upload(_) => Lane::Uploads,
-        Work::Download(_) => Lane::Downloads,
+        Work::Download(_) | Work::CheckPacks(_) => Lane::Downloads,
         Work::Clone(_) => Lane::Clones,
     }
 }
@@ -100,6 +100,7 @@ pub fn ends_first(work: &Work) -> Vec<String> {
         | Work::PrepareRestore(_)
         | Work::Upload(_)
         | Work::Estimate(_)
+        | Work::CheckPacks(_)
         | Work::Unlink(_)
         | Work::Download(_)
         | Work::CleanTrash(_) => Vec::new(),
@@ -147,6 +148,7 @@ async fn act(ctx: &TaskContext, work: Work) -> Result<Output> {
         Work::MakeSnapshot(work) => snapshot::make::run(ctx, work).await,
         Work::Upload(work) => transfer::upload::run(ctx, work).await,
         Work::Estimate(work) => transfer::estimate::run(ctx, work).await,
+        Work::CheckPacks(work) => transfer::verify::run(ctx, work).await,
         Work::Release(work) => snapshot::release::run(ctx, work).await,
         Work::Unlink(work) => snapshot::release::unlink(ctx, work).await,
         Work::PrepareRestore(work) => transfer::prepare::run(ctx, work).await,

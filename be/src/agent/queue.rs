@@ -255,7 +255,7 @@ fn is_full_success(result: &v1::TaskResult) -> bool {
     let failures = match &result.output {
         Some(Output::Tablets(done)) => done.failures.len(),
         Some(Output::Snapshot(made)) => made.failures.len(),
-        Some(Output::Uploaded(_) | Output::Downloaded(_) | Output::Estimated(_)) | None => 0,
+        Some(Output::Uploaded(_) | Output::Downloaded(_) | Output::Estimated(_) | Output::PacksChecked(_)) | None => 0,
     };
     result.error.is_none() && failures == 0
 }

@@ -22,7 +22,7 @@ use coffer_proto::v1::task_result::Output;
 use coffer_repo::{DeleteRecord, PackId, Repository, RowsetRecord, SnapshotId, TabletRecord};
 use coffer_stdx::error::Context;
 use coffer_stdx::fsx::Batch;
-use coffer_stdx::{Error, Result, fsx};
+use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use coffer_table::Schema;
 use coffer_table::schema::RestoreSchema;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -42,24 +42,34 @@ async fn download(ctx: &TaskContext, work: v1::DownloadTablets) -> Result<v1::Do
     let (mut wanted, mut done) = Wanted::new(ctx, work.job_id, work.tablets).await?;
     let downloader = Downloader { ctx, job: work.job_id, repository, snapshot, run: RunId::new() };
     downloader.make_empty(&mut wanted, &mut done).await?;
+    let mut damage = None;
     for name in &work.manifests {
         if wanted.by_source.is_empty() {
             break;
         }
-        let found = downloader.read_part(name, &mut wanted).await?;
+        let found = match downloader.read_part(name, &mut wanted).await {
+            // The wanted tablets may all be in other parts.
+            Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
+                damage = Some(error);
+                continue;
+            }
+            found => found?,
+        };
         for batch in batches(found) {
             downloader.fetch(batch, &mut done).await?;
         }
     }
     match wanted.by_source.into_values().flatten().min_by_key(|tablet| tablet.source_tablet_id) {
         None => Ok(done),
-        Some(missing) => Err(Error::corrupt(format!(
-            "tablet {} of snapshot {} is in none of its {} manifest parts, though it has version {}",
-            missing.source_tablet_id,
-            downloader.snapshot,
-            work.manifests.len(),
-            missing.version
-        ))),
+        Some(missing) => Err(damage.unwrap_or_else(|| {
+            Error::corrupt(format!(
+                "tablet {} of snapshot {} is in none of its {} manifest parts, though it has version {}",
+                missing.source_tablet_id,
+                downloader.snapshot,
+                work.manifests.len(),
+                missing.version
+            ))
+        })),
     }
 }
 
@@ -188,10 +198,14 @@ impl Downloader<'_> {
     /// What a manifest part says of wanted tablets; the part is read to its end and verified.
     async fn read_part(&self, name: &str, wanted: &mut Wanted) -> Result<Vec<Found>> {
         let mut reader = self.repository.manifest(&self.snapshot, name).await?;
-        let mut found = Vec::new();
+        let (mut records, mut found) = (BTreeMap::new(), Vec::new());
         while let Some(record) = reader.next().await? {
-            let Some(targets) = wanted.by_source.remove(&record.tablet_id) else { continue };
-            let record = Arc::new(record);
+            if wanted.by_source.contains_key(&record.tablet_id) {
+                records.insert(record.tablet_id, Arc::new(record));
+            }
+        }
+        for (tablet, record) in records {
+            let targets = wanted.by_source.remove(&tablet).unwrap_or_default();
             found.extend(targets.into_iter().map(|target| Found { target, record: Arc::clone(&record) }));
         }
         Ok(found)
@@ -212,7 +226,7 @@ impl Downloader<'_> {
             .map(|fetch| async {
                 // The semaphore is never closed.
                 let _slot = FETCH_SLOTS.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
-                receive(&self.repository, fetch, Arc::clone(&targets), self.ctx.progress.clone()).await
+                self.receive(fetch, &targets).await
             })
             .buffer_unordered(PACKS_PER_TASK)
             .try_collect::<()>()
@@ -222,6 +236,21 @@ impl Downloader<'_> {
             tracing::debug!(tablet = meta.tablet_id, "the files of a tablet are here");
         }
         self.finish(made).await
+    }
+
+    /// A read of an encrypted pack also fails on damage between the wanted blobs, so it is repeated without the gaps.
+    async fn receive(&self, fetch: Fetch, targets: &Arc<Targets>) -> Result<()> {
+        let read = |fetch| receive(&self.repository, fetch, Arc::clone(targets), self.ctx.progress.clone());
+        let runs = if self.repository.is_encrypted() { fetch.without_gaps() } else { Vec::new() };
+        match read(fetch).await {
+            Err(error) if error.kind() == ErrorKind::Corrupt && runs.len() > 1 => {
+                for run in runs {
+                    read(run).await?;
+                }
+                Ok(())
+            }
+            outcome => outcome,
+        }
     }
 
     /// Choose a disk for each tablet, make its directory, and plan all reads.

@@ -1,7 +1,7 @@
 //! Moving tablets between this backend's disks and a repository, in streams with bounded memory.
 //!
-//! Backup: [`upload`]. Restore: [`prepare`], [`download`], [`activate`]. Every task may be repeated; none touches a
-//! tablet that is in force, except that `activate` puts new ones there.
+//! Backup: [`upload`]. Restore: [`prepare`], [`download`], [`activate`]. VERIFY and REPAIR: [`verify`].
+//! Every task may be repeated; none touches a tablet that is in force, except that `activate` puts new ones there.
 
 pub mod activate;
 mod base;
@@ -18,11 +18,12 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 pub mod upload;
+pub mod verify;
 
 use crate::snapshot::RunId;
 use crate::task::context::TaskContext;
 use coffer_proto::v1;
-use coffer_repo::Repository;
+use coffer_repo::{Credential, Repository};
 use coffer_stdx::fsx::TMP_SUFFIX;
 use coffer_stdx::{Error, Result};
 use coffer_store::LocalAccess;
@@ -32,7 +33,9 @@ use std::path::Path;
 async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) -> Result<Repository> {
     let storage = storage.ok_or_else(|| Error::bug(format!("task {} has no storage", ctx.id)))?;
     let access = LocalAccess { roots: ctx.config.local_roots.clone(), conf_dir: ctx.config.conf_dir.clone() };
-    Repository::reopen(coffer_store::open_aside(storage, &access).await?, name).await
+    let (storage, key) = coffer_store::keyed::split(storage);
+    let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
+    Repository::reopen_with(coffer_store::open_aside(&storage, &access).await?, name, &credential).await
 }
 
 /// Run file work off the async threads. `what` names it in the error of a panic.

@@ -37,8 +37,19 @@ pub struct Fetch {
     pub wants: Vec<Want>,
 }
 
+impl Fetch {
+    /// The same blobs, in reads that cover no other bytes.
+    pub(super) fn without_gaps(&self) -> Vec<Fetch> {
+        joined(self.wants.iter().map(|want| (self.pack, *want)), 0)
+    }
+}
+
 /// All reads for `wants`, pack by pack.
 pub fn fetches(wants: impl IntoIterator<Item = (PackId, Want)>) -> Vec<Fetch> {
+    joined(wants, MAX_GAP_BYTES)
+}
+
+fn joined(wants: impl IntoIterator<Item = (PackId, Want)>, max_gap: u64) -> Vec<Fetch> {
     let mut by_pack: BTreeMap<PackId, Vec<Want>> = BTreeMap::new();
     for (pack, want) in wants {
         by_pack.entry(pack).or_default().push(want);
@@ -49,7 +60,9 @@ pub fn fetches(wants: impl IntoIterator<Item = (PackId, Want)>) -> Vec<Fetch> {
         for want in wants {
             let end = want.offset.saturating_add(want.length);
             match fetches.last_mut() {
-                Some(Fetch { pack: last, range, wants }) if *last == pack && joins(range, &want, wants.last()) => {
+                Some(Fetch { pack: last, range, wants })
+                    if *last == pack && joins(range, &want, wants.last(), max_gap) =>
+                {
                     range.end = range.end.max(end);
                     wants.push(want);
                 }
@@ -60,13 +73,13 @@ pub fn fetches(wants: impl IntoIterator<Item = (PackId, Want)>) -> Vec<Fetch> {
     fetches
 }
 
-fn joins(range: &Range<u64>, want: &Want, last: Option<&Want>) -> bool {
+fn joins(range: &Range<u64>, want: &Want, last: Option<&Want>, max_gap: u64) -> bool {
     if last.is_some_and(|last| last.offset == want.offset && last.length == want.length) {
         return true;
     }
     let end = want.offset.saturating_add(want.length);
     // An overlap that is not the same blob is no pack of ours; it becomes a read of its own, whose hash then decides.
-    want.offset >= range.end && want.offset - range.end <= MAX_GAP_BYTES && end - range.start <= MAX_FETCH_BYTES
+    want.offset >= range.end && want.offset - range.end <= max_gap && end - range.start <= MAX_FETCH_BYTES
 }
 
 #[cfg(test)]

@@ -1,0 +1,166 @@
+//! Reads packs and compares them with their trailers and with the manifests.
+
+use super::hasher::RangeHasher;
+use super::report::{MISSING, damage_of};
+use super::request::Depth;
+use crate::checksum::Checksum;
+use crate::health::PackDamage;
+use crate::layout::PackId;
+use crate::objects::{PARALLEL, concurrently};
+use crate::pack::{self, BlobEntry, FOOTER_BYTES, Footer, HEADER_BYTES};
+use crate::repository::Repository;
+use coffer_stdx::{Error, Result};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+/// Packs that one caller reads in full at a time.
+const FULL_READS: usize = 4;
+/// The end of a pack is read first. This much holds a trailer of 5,000 blobs, or all of a small pack.
+const TAIL_BYTES: u64 = 256 << 10;
+/// Lost ranges per pack. Further ones widen the last.
+const MAX_LOST_RANGES: usize = 256;
+
+/// Receives the number of bytes checked since its last call.
+type Progress<'a> = &'a (dyn Fn(u64) + Sync);
+
+/// What the manifests expect of a pack.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PackContents {
+    /// The pack.
+    pub id: PackId,
+    /// Its size in the listing; 0 if it is not listed.
+    pub bytes: u64,
+    /// The referenced blobs, by offset.
+    pub blobs: Vec<BlobEntry>,
+}
+
+impl PackContents {
+    /// Where the last referenced blob ends.
+    pub(super) fn end(&self) -> u64 {
+        self.blobs.iter().map(|blob| blob.offset.saturating_add(blob.length)).max().unwrap_or(HEADER_BYTES)
+    }
+}
+
+impl Repository {
+    /// The packs that fail their check. An intact pack is read once.
+    pub async fn check_packs(
+        &self,
+        packs: Vec<PackContents>,
+        depth: Depth,
+        progress: Progress<'_>,
+    ) -> Result<Vec<PackId>> {
+        let check = move |pack: PackContents| {
+            async move { Ok::<_, Error>(damage_of(self.check_pack(&pack, depth, progress).await)?.err().map(|_| pack.id)) }.boxed()
+        };
+        let at_once = if depth == Depth::Full { FULL_READS } else { PARALLEL };
+        let checks: Vec<_> = packs.into_iter().map(check).collect();
+        let suspects: Vec<Option<PackId>> = stream::iter(checks).buffer_unordered(at_once).try_collect().await?;
+        Ok(suspects.into_iter().flatten().collect())
+    }
+
+    /// Reads a pack in full and finds which of its referenced blobs are lost. `None` if it is intact.
+    pub async fn diagnose(&self, pack: &PackContents) -> Result<Option<PackDamage>> {
+        let path = self.layout.pack(&pack.id);
+        let checked = async {
+            let bytes = self.store.stat(&path).await?.bytes;
+            self.check_pack(&PackContents { bytes, ..pack.clone() }, Depth::Full, &|_| ()).await
+        };
+        let Err(problem) = damage_of(checked.await)? else { return Ok(None) };
+        let lost = if problem == MISSING { pack.blobs.clone() } else { self.lost_blobs(&path, pack).await? };
+        // Everything is missing from an unmounted file system.
+        self.check_there().await?;
+        Ok(Some(PackDamage { pack: pack.id, problem, lost: ranges_of(&lost) }))
+    }
+
+    async fn check_pack(&self, pack: &PackContents, depth: Depth, progress: Progress<'_>) -> Result<()> {
+        let path = self.layout.pack(&pack.id);
+        let mut tail_start = pack.bytes.saturating_sub(if depth == Depth::Full { TAIL_BYTES } else { FOOTER_BYTES });
+        let mut tail = self.slice(&path, tail_start..pack.bytes).await?;
+        let footer = footer_in(&tail, pack, &path)?;
+        if depth == Depth::Quick {
+            progress(pack.bytes);
+            return Ok(());
+        }
+        if footer.trailer_offset < tail_start {
+            tail = [self.slice(&path, footer.trailer_offset..tail_start).await?, tail].concat();
+            tail_start = footer.trailer_offset;
+        }
+        let trailer = (footer.trailer_offset - tail_start) as usize..tail.len() - FOOTER_BYTES as usize;
+        let mut ranges = pack::parse_trailer(&pack::header(), tail.get(trailer).unwrap_or_default(), &footer, &path)?;
+        ranges.push(BlobEntry { checksum: Checksum::of(&pack::header()), offset: 0, length: HEADER_BYTES });
+        ranges.extend(&pack.blobs);
+        let mut hasher = RangeHasher::new(ranges);
+        self.hash_range(&path, 0..tail_start, &mut hasher, progress).await?;
+        hasher.feed(&tail);
+        progress(tail.len() as u64);
+        match hasher.results().find(|(_, matches)| *matches != Some(true)) {
+            None => Ok(()),
+            Some((BlobEntry { offset, length, .. }, _)) => {
+                Err(Error::corrupt(format!("the {length} bytes at offset {offset} do not match their BLAKE3")))
+            }
+        }
+    }
+
+    async fn lost_blobs(&self, path: &str, pack: &PackContents) -> Result<Vec<BlobEntry>> {
+        let mut hasher = RangeHasher::new(pack.blobs.clone());
+        // A damaged chunk of an encrypted pack ends the stream. The blobs that it did not reach may be intact.
+        let interrupted = damage_of(self.hash_range(path, 0..pack.end(), &mut hasher, &|_| ()).await)?.is_err();
+        let doubtful = hasher.results().filter(|(_, matches)| *matches != Some(true)).collect();
+        let retry = |(blob, matches): (BlobEntry, Option<bool>)| {
+            async move {
+                let is_intact = interrupted && matches.is_none() && self.blob_matches(path, blob).await?;
+                Ok((!is_intact).then_some(blob))
+            }
+            .boxed()
+        };
+        Ok(concurrently(doubtful, retry).await?.into_iter().flatten().collect())
+    }
+
+    async fn blob_matches(&self, path: &str, blob: BlobEntry) -> Result<bool> {
+        let mut hasher = RangeHasher::new(vec![BlobEntry { offset: 0, ..blob }]);
+        let range = blob.offset..blob.offset.saturating_add(blob.length);
+        let read = damage_of(self.hash_range(path, range, &mut hasher, &|_| ()).await)?;
+        Ok(read.is_ok() && hasher.results().all(|(_, matches)| matches == Some(true)))
+    }
+
+    async fn hash_range(
+        &self,
+        path: &str,
+        range: Range<u64>,
+        hasher: &mut RangeHasher,
+        progress: Progress<'_>,
+    ) -> Result<()> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        let mut body = self.store.get(path, Some(range)).await?;
+        while let Some(chunk) = body.try_next().await? {
+            hasher.feed(&chunk);
+            progress(chunk.len() as u64);
+        }
+        Ok(())
+    }
+}
+
+/// The footer at the end of `tail`, if it fits the pack's size and its referenced blobs.
+pub(super) fn footer_in(tail: &[u8], pack: &PackContents, path: &str) -> Result<Footer> {
+    let footer = pack::parse_footer(&tail[tail.len().saturating_sub(FOOTER_BYTES as usize)..], pack.bytes, path)?;
+    if footer.trailer_offset < pack.end() {
+        return Err(Error::corrupt("the pack is shorter than the manifests say"));
+    }
+    Ok(footer)
+}
+
+/// Joins adjacent blobs, which must be sorted by offset.
+fn ranges_of(blobs: &[BlobEntry]) -> Vec<(u64, u64)> {
+    let mut ranges: Vec<(u64, u64)> = Vec::new();
+    for blob in blobs {
+        let (end, is_full) = (blob.offset.saturating_add(blob.length), ranges.len() == MAX_LOST_RANGES);
+        match ranges.last_mut() {
+            Some((_, last)) if is_full || *last >= blob.offset => *last = end.max(*last),
+            _ => ranges.push((blob.offset, end)),
+        }
+    }
+    ranges
+}

@@ -1,0 +1,158 @@
+//! The last step of a verification: confirms the suspects, describes the damage and records the result.
+
+use super::check::PackContents;
+use super::inventory::{Inventory, Window};
+use super::report::{MAX_FINDINGS, Report};
+use super::request::Selection;
+use crate::health::{Health, PackDamage};
+use crate::layout::{PackId, SnapshotId};
+use crate::objects::unless_transient;
+use crate::repository::Repository;
+use coffer_stdx::Result;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryStreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Runs [`Repository::diagnose`] somewhere, and may try to repair what it finds.
+pub trait Examiner: Sync {
+    /// The damage that remains in these packs.
+    fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>>;
+}
+
+impl Examiner for Repository {
+    fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>> {
+        async move {
+            let mut found = Vec::new();
+            for pack in &packs {
+                found.extend(self.diagnose(pack).await?);
+            }
+            Ok(found)
+        }
+        .boxed()
+    }
+}
+
+/// The times to record for the snapshots in scope, in milliseconds since 1970 UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stamp {
+    /// When the verification began.
+    pub checked_ms: u64,
+    /// Present if it completes a read of every pack.
+    pub verified: Option<Verified>,
+}
+
+/// Every byte of the snapshots committed up to `committed_ms` has been read since `since_ms`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Verified {
+    /// When the first of the reads began.
+    pub since_ms: u64,
+    /// [`Inventory::newest_ms`] at that time.
+    pub committed_ms: u64,
+}
+
+impl Repository {
+    /// Ends a verification. `inventory` is its last one, and `suspects` are the packs that failed their check. Without a
+    /// `stamp` nothing is written. Idempotent.
+    pub async fn conclude(
+        &self,
+        inventory: &Inventory,
+        mut suspects: BTreeSet<PackId>,
+        examiner: &dyn Examiner,
+        stamp: Option<Stamp>,
+    ) -> Result<Report> {
+        suspects.extend(&inventory.suspects);
+        let damage = self.examine_suspects(&suspects, examiner).await?;
+        let confirmed: BTreeSet<PackId> = damage.keys().copied().collect();
+        let mut health = self.health().await?;
+        health.packs.retain(|pack, _| !suspects.contains(pack));
+        health.packs.extend(damage);
+        if stamp.is_some() && !confirmed.is_empty() {
+            // A backup commits and then reads this record. So either it sees the damage, or the assessment sees the backup.
+            // A permanent error shows again in the write below.
+            unless_transient(self.write_health(&mut health).await)?.ok();
+        }
+        let impact = self.impact(&health.packs, &confirmed).await?;
+        health.packs.retain(|pack, _| impact.referenced.contains(pack));
+        update(&mut health, inventory, impact.snapshots, &self.labels().await?, stamp);
+        self.check_there().await?;
+
+        let findings = inventory.findings.iter().map(|(_, finding)| finding.clone());
+        let mut report = Report {
+            snapshots: inventory.snapshots.len() as u64,
+            packs: inventory.referenced_packs,
+            checked_packs: inventory.selected_packs,
+            checked_bytes: inventory.selected_bytes,
+            damaged_objects: (inventory.findings.len() + confirmed.intersection(&impact.referenced).count()) as u64,
+            findings: findings.chain(impact.findings.into_values()).take(MAX_FINDINGS).collect(),
+            damaged_snapshots: health.snapshots.values().filter(|known| known.damage().is_some()).count() as u64,
+            warnings: Vec::new(),
+        };
+        if stamp.is_some()
+            && let Err(error) = unless_transient(self.write_health(&mut health).await)?
+        {
+            report.warnings.push(format!(
+                "The result could not be stored in the repository, so SHOW SNAPSHOT and later backups do not know it: {error}"
+            ));
+        }
+        Ok(report)
+    }
+
+    /// Examines each suspect against the blobs that any snapshot expects in it.
+    async fn examine_suspects(
+        &self,
+        suspects: &BTreeSet<PackId>,
+        examiner: &dyn Examiner,
+    ) -> Result<BTreeMap<PackId, PackDamage>> {
+        let heads = self.users_of(suspects.iter()).await?;
+        let positions: BTreeMap<PackId, u64> =
+            suspects.iter().map(|pack| (*pack, Selection::All.position(pack))).collect();
+        let (mut first, mut damage) = ((!heads.is_empty()).then_some(0), BTreeMap::new());
+        while let Some(from) = first {
+            let (mut window, mut parts) = (Window::new(from, u64::MAX), self.parts(&heads));
+            while let Some((_, _, part)) = parts.try_next().await? {
+                for file in part.unwrap_or_default().files {
+                    positions.get(&file.pack).into_iter().for_each(|position| window.add(*position, &file));
+                }
+            }
+            first = window.last.checked_add(1);
+            let packs = window.into_packs().map(|pack| pack.contents).collect();
+            damage.extend(examiner.examine(packs).await?.into_iter().map(|found| (found.pack, found)));
+        }
+        Ok(damage)
+    }
+}
+
+/// Updates what is known about each snapshot. `labels` are all that exist, in order.
+fn update(
+    health: &mut Health,
+    inventory: &Inventory,
+    data_damage: BTreeMap<SnapshotId, String>,
+    labels: &[String],
+    stamp: Option<Stamp>,
+) {
+    health.snapshots.values_mut().for_each(|known| known.data_damage = None);
+    for (id, text) in data_damage {
+        health.snapshots.entry(id).or_default().data_damage = Some(text);
+    }
+    for (id, committed_ms) in &inventory.snapshots {
+        let known = health.snapshots.entry(id.clone()).or_default();
+        known.metadata_damage = None;
+        let Some(stamp) = stamp else { continue };
+        known.checked_ms = stamp.checked_ms;
+        if let Some(verified) = stamp.verified.filter(|verified| *committed_ms <= verified.committed_ms) {
+            known.verified_ms = known.verified_ms.max(verified.since_ms);
+        }
+    }
+    for (id, finding) in &inventory.findings {
+        if let Some(known) = id.as_ref().and_then(|id| health.snapshots.get_mut(id)) {
+            let name = finding.object.rsplit('/').next().unwrap_or_default();
+            known.metadata_damage.get_or_insert_with(|| format!("'{name}' is damaged: {}", finding.problem));
+        }
+    }
+    // A label in scope may have been dropped and used again.
+    let in_scope: BTreeSet<&str> = inventory.snapshots.keys().map(SnapshotId::label).collect();
+    health.snapshots.retain(|id, _| match in_scope.contains(id.label()) {
+        true => inventory.snapshots.contains_key(id),
+        false => labels.binary_search_by(|label| label.as_str().cmp(id.label())).is_ok(),
+    });
+}

@@ -1,0 +1,122 @@
+//! Finds the snapshots and partitions that damaged packs affect.
+
+use super::metadata::{Head, partition_names};
+use super::report::{Finding, MAX_FINDINGS};
+use super::request::Scope;
+use crate::health::PackDamage;
+use crate::layout::{PackId, SnapshotId};
+use crate::repository::Repository;
+use coffer_stdx::Result;
+use futures::TryStreamExt;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Snapshot and partition names in all findings together.
+const MAX_NAMES: usize = 500_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Impact {
+    /// The damaged packs that a snapshot still uses.
+    pub(super) referenced: BTreeSet<PackId>,
+    /// Describes the reported ones among them.
+    pub(super) findings: BTreeMap<PackId, Finding>,
+    /// A summary for each affected snapshot.
+    pub(super) snapshots: BTreeMap<SnapshotId, String>,
+    names: usize,
+}
+
+/// The ids of the partitions that one snapshot loses with each damaged pack that it uses.
+type Losses = BTreeMap<PackId, BTreeSet<u64>>;
+
+impl Repository {
+    /// The snapshots that may use one of these packs.
+    pub(super) async fn users_of(&self, packs: impl Iterator<Item = &PackId>) -> Result<Vec<Head>> {
+        let jobs: BTreeSet<_> = packs.map(PackId::prefix).collect();
+        if jobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut heads = self.heads(&Scope::Repository).await?;
+        heads.retain(|head| head.may_use(&jobs));
+        Ok(heads)
+    }
+
+    /// Assesses all of `damage`, and describes the packs in `reported`.
+    pub(super) async fn impact(
+        &self,
+        damage: &BTreeMap<PackId, PackDamage>,
+        reported: &BTreeSet<PackId>,
+    ) -> Result<Impact> {
+        let mut impact = Impact::default();
+        for head in self.users_of(damage.keys()).await? {
+            let losses = self.losses(&head, damage).await?;
+            if losses.is_empty() {
+                continue;
+            }
+            let Some(info) = self.info_of(&head).await? else { continue };
+            let names = partition_names(&info);
+            impact.referenced.extend(losses.keys());
+            // Damage that loses no rows concerns every user of the pack, and other damage only those that lose some.
+            let mut affecting = Losses::new();
+            for (pack, partitions) in losses {
+                let found = &damage[&pack];
+                let is_affected = found.lost.is_empty() || !partitions.is_empty();
+                if reported.contains(&pack) {
+                    let label = is_affected.then_some(head.id.label());
+                    impact.add(self.layout.pack(&pack), found, label, partitions.iter().filter_map(|id| names.get(id)));
+                }
+                affecting.extend(is_affected.then_some((pack, partitions)));
+            }
+            impact.snapshots.extend(summary(&affecting, &names).map(|text| (head.id.clone(), text)));
+        }
+        Ok(impact)
+    }
+
+    async fn losses(&self, head: &Head, damage: &BTreeMap<PackId, PackDamage>) -> Result<Losses> {
+        let (mut parts, mut losses) = (self.parts(std::slice::from_ref(head)), Losses::new());
+        while let Some((_, _, part)) = parts.try_next().await? {
+            for file in part.unwrap_or_default().files {
+                if let Some(found) = damage.get(&file.pack) {
+                    losses.entry(file.pack).or_default().extend(found.loses(&file.blob).then_some(file.partition));
+                }
+            }
+        }
+        Ok(losses)
+    }
+}
+
+impl Impact {
+    fn add<'a>(
+        &mut self,
+        object: String,
+        damage: &PackDamage,
+        label: Option<&str>,
+        partitions: impl Iterator<Item = &'a String>,
+    ) {
+        if self.findings.len() == MAX_FINDINGS && !self.findings.contains_key(&damage.pack) {
+            return;
+        }
+        let new = || Finding { object, problem: damage.problem.clone(), ..Finding::default() };
+        let finding = self.findings.entry(damage.pack).or_insert_with(new);
+        if self.names >= MAX_NAMES {
+            finding.truncated = true;
+            return;
+        }
+        let before = finding.snapshots.len() + finding.partitions.len();
+        finding.snapshots.extend(label.map(str::to_owned));
+        finding.partitions.extend(partitions.cloned());
+        self.names += finding.snapshots.len() + finding.partitions.len() - before;
+    }
+}
+
+fn summary(losses: &Losses, names: &BTreeMap<u64, String>) -> Option<String> {
+    let packs = match losses.len() {
+        0 => return None,
+        1 => "a pack is damaged".to_owned(),
+        count => format!("{count} packs are damaged"),
+    };
+    let lost: BTreeSet<&String> = losses.values().flatten().filter_map(|id| names.get(id)).collect();
+    Some(match (lost.first(), lost.len()) {
+        (None, _) => format!("{packs}, but all rows can still be restored"),
+        (Some(name), 1) => format!("{packs}; partition {name} cannot be restored"),
+        (Some(name), count) => format!("{packs}; {count} partitions cannot be restored, such as {name}"),
+    })
+}

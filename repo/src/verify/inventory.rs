@@ -1,0 +1,221 @@
+//! The first step of a verification: checks the metadata and lists the packs to read.
+
+use super::check::PackContents;
+use super::metadata::{FileUse, Head};
+use super::report::{Finding, MISSING, damage_of};
+use super::request::{Depth, Request, Scope, Selection};
+use crate::checksum::Checksum;
+use crate::layout::{PackId, SnapshotId};
+use crate::pack::{BlobEntry, FOOTER_BYTES};
+use crate::repository::Repository;
+use coffer_stdx::{Error, Result};
+use futures::TryStreamExt;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Blobs in one inventory, which then takes about 100 MB. A larger repository is verified in several.
+const MAX_BLOBS: usize = 1_000_000;
+
+/// The state of a scope's metadata, and its next packs.
+#[derive(Debug, Default)]
+pub struct Inventory {
+    /// The selected packs from the requested position on, in order.
+    pub packs: Vec<SelectedPack>,
+    /// Where the next inventory starts, if packs remain.
+    pub next: Option<u64>,
+    /// The size of all selected packs.
+    pub selected_bytes: u64,
+    /// The size of those before the requested position.
+    pub skipped_bytes: u64,
+    /// When the newest snapshot was committed, by the store's clock.
+    pub newest_ms: u64,
+    pub(super) selected_packs: u64,
+    pub(super) referenced_packs: u64,
+    /// Each snapshot and when it was committed.
+    pub(super) snapshots: BTreeMap<SnapshotId, u64>,
+    /// Damage to anything but packs, and the snapshot that it belongs to.
+    pub(super) findings: Vec<(Option<SnapshotId>, Finding)>,
+    /// Packs that are missing, too short, or were damaged before.
+    pub(super) suspects: BTreeSet<PackId>,
+}
+
+/// A pack to check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SelectedPack {
+    /// See [`Selection`].
+    pub position: u64,
+    /// What it must contain.
+    pub contents: PackContents,
+}
+
+/// The distinct blobs of the packs with the lowest positions in a range.
+pub(super) struct Window {
+    first: u64,
+    /// Lowered when the window is full.
+    pub(super) last: u64,
+    limit: usize,
+    count: usize,
+    packs: BTreeMap<(u64, PackId), BTreeSet<(u64, u64, Checksum)>>,
+}
+
+impl Window {
+    pub(super) fn new(first: u64, last: u64) -> Window {
+        Window { first, last, limit: MAX_BLOBS, count: 0, packs: BTreeMap::new() }
+    }
+
+    pub(super) fn add(&mut self, position: u64, file: &FileUse) {
+        if !(self.first..=self.last).contains(&position) {
+            return;
+        }
+        let BlobEntry { offset, length, checksum } = file.blob;
+        self.count +=
+            usize::from(self.packs.entry((position, file.pack)).or_default().insert((offset, length, checksum)));
+        if self.count > self.limit
+            && self.packs.len() > 1
+            && let Some(((evicted, _), blobs)) = self.packs.pop_last()
+        {
+            (self.last, self.count) = (evicted.saturating_sub(1), self.count - blobs.len());
+        }
+    }
+
+    pub(super) fn into_packs(self) -> impl Iterator<Item = SelectedPack> {
+        self.packs.into_iter().map(|((position, id), blobs)| {
+            let blobs = blobs.into_iter().map(|(offset, length, checksum)| BlobEntry { checksum, offset, length });
+            SelectedPack { position, contents: PackContents { id, bytes: 0, blobs: blobs.collect() } }
+        })
+    }
+}
+
+/// A referenced pack.
+struct Referenced {
+    position: u64,
+    /// Where its last referenced blob ends.
+    end: u64,
+}
+
+impl Repository {
+    /// Checks the metadata in the request's scope, and lists the selected packs from position `from` on.
+    pub async fn inventory(&self, request: &Request, from: u64) -> Result<Inventory> {
+        let (first, last) = request.selection.bounds();
+        let mut heads = self.heads(&request.scope).await?;
+        self.check_metas(&mut heads).await?;
+        let mut window = Window::new(first.max(from), last);
+        let referenced = self.references(&mut heads, request.selection, &mut window).await?;
+        let stored = self.packs_of(&referenced.keys().map(PackId::prefix).collect()).await?;
+        let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
+
+        let mut inventory = self.describe(&heads, &request.scope).await?;
+        let known = self.health().await?.packs;
+        inventory.referenced_packs = referenced.len() as u64;
+        let is_short = |pack, found: &Referenced| size(pack) <= found.end.saturating_add(FOOTER_BYTES);
+        let suspects = referenced.iter().filter(|(pack, found)| is_short(*pack, found) || known.contains_key(*pack));
+        inventory.suspects = suspects.map(|(pack, _)| *pack).collect();
+
+        let positions = referenced.iter().map(|(pack, found)| (found.position, size(pack)));
+        let mut selected: Vec<(u64, u64)> = positions.filter(|(at, _)| (first..=last).contains(at)).collect();
+        selected.sort_unstable();
+        selected.truncate(request.selection.share_of(selected.len()));
+        inventory.selected_packs = selected.len() as u64;
+        inventory.selected_bytes = selected.iter().map(|(_, bytes)| bytes).sum();
+        inventory.skipped_bytes = selected.iter().filter(|(at, _)| *at < from).map(|(_, bytes)| bytes).sum();
+        inventory.next = selected.iter().map(|(at, _)| *at).find(|at| *at > window.last);
+        let highest = selected.last().map(|(at, _)| *at);
+        for mut pack in window.into_packs().filter(|pack| Some(pack.position) <= highest) {
+            let PackContents { id, bytes, blobs } = &mut pack.contents;
+            *bytes = size(id);
+            if request.depth == Depth::Quick {
+                // Only the end of the last blob is compared with the footer.
+                *blobs = blobs.last().copied().into_iter().collect();
+            }
+            // The conclusion reads the suspects anyway.
+            if !inventory.suspects.contains(id) {
+                inventory.packs.push(pack);
+            }
+        }
+        Ok(inventory)
+    }
+
+    /// Reads the manifests. Damaged parts are added to their heads.
+    async fn references(
+        &self,
+        heads: &mut [Head],
+        selection: Selection,
+        window: &mut Window,
+    ) -> Result<BTreeMap<PackId, Referenced>> {
+        let (mut parts, mut referenced) = (self.parts(heads), BTreeMap::new());
+        while let Some((index, path, part)) = parts.try_next().await? {
+            let part = part.unwrap_or_else(|problem| {
+                heads[index].damage.push((path, problem));
+                Default::default()
+            });
+            for file in &part.files {
+                let new = || Referenced { position: selection.position(&file.pack), end: 0 };
+                let found = referenced.entry(file.pack).or_insert_with(new);
+                found.end = found.end.max(file.blob.offset.saturating_add(file.blob.length));
+                window.add(found.position, file);
+            }
+        }
+        Ok(referenced)
+    }
+
+    /// An inventory with the snapshots and the findings about metadata.
+    async fn describe(&self, heads: &[Head], scope: &Scope) -> Result<Inventory> {
+        let mut inventory = Inventory::default();
+        for head in heads {
+            if !head.damage.is_empty() {
+                let findings = self.findings_of(head).await?;
+                if self.was_dropped(head).await? {
+                    continue;
+                }
+                inventory.findings.extend(findings.into_iter().map(|finding| (Some(head.id.clone()), finding)));
+            }
+            inventory.snapshots.insert(head.id.clone(), head.committed_ms);
+            inventory.newest_ms = inventory.newest_ms.max(head.committed_ms);
+        }
+        let mut shared = Vec::new();
+        for (path, error) in self.check_keys().await? {
+            shared.push((path, damage_of(Err::<(), _>(error))?.err().unwrap_or_default()));
+        }
+        if !self.exists(&self.layout.repo_info()).await? {
+            shared.push((self.layout.repo_info(), MISSING.to_owned()));
+        }
+        let finding = |(object, problem)| (None, Finding { object, problem, ..Finding::default() });
+        inventory.findings.extend(shared.into_iter().map(finding));
+        // An unmounted file system lists as empty.
+        self.check_there().await?;
+        match scope {
+            Scope::Label { label, .. } if inventory.snapshots.is_empty() => Err(Error::not_found(format!(
+                "snapshot '{label}' does not exist in repository '{}', or is not complete: see SHOW SNAPSHOT",
+                self.info().name
+            ))),
+            _ => Ok(inventory),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::layout::PackPrefix;
+
+    #[test]
+    fn full_windows_together_hold_every_blob_once() {
+        let packs: Vec<PackId> = (0..40).map(|lane| PackId::random(PackPrefix::random(), lane)).collect();
+        let (mut first, mut seen) = (Some(0), Vec::new());
+        while let Some(from) = first {
+            let mut window = Window { limit: 25, ..Window::new(from, u64::MAX) };
+            for offset in (0..10).chain(0..10) {
+                for pack in &packs {
+                    let blob = BlobEntry { checksum: Checksum::of(b""), offset, length: 1 };
+                    window.add(Selection::All.position(pack), &FileUse { pack: *pack, blob, partition: 1 });
+                }
+            }
+            assert!(window.count <= 25);
+            first = window.last.checked_add(1);
+            seen.extend(window.into_packs().map(|pack| (pack.contents.id, pack.contents.blobs.len())));
+        }
+        seen.sort();
+        let mut all: Vec<_> = packs.iter().map(|pack| (*pack, 10)).collect();
+        all.sort();
+        assert_eq!(seen, all);
+    }
+}

@@ -1,0 +1,258 @@
+//! Reads and checks the objects in snapshot folders.
+
+use super::report::{Finding, MISSING, damage_of};
+use super::request::Scope;
+use crate::checksum::Checksum;
+use crate::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo};
+use crate::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
+use crate::lease::Remover;
+use crate::objects::{Stat, concurrently};
+use crate::pack::BlobEntry;
+use crate::repository::Repository;
+use coffer_stdx::{Error, Result};
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Manifest parts in memory at a time.
+const PARTS_AT_ONCE: usize = 4;
+
+/// A snapshot that was committed at some time.
+#[derive(Debug)]
+pub(super) struct Head {
+    pub(super) id: SnapshotId,
+    /// `None` if it is missing.
+    pub(super) info: Option<SnapshotObject>,
+    /// When it was committed, by the store's clock.
+    pub(super) committed_ms: u64,
+    pub(super) parts: Vec<String>,
+    /// The jobs whose packs it uses, if the info records them.
+    jobs: Option<BTreeSet<PackPrefix>>,
+    /// Its meta and its guard.
+    others: Vec<SnapshotObject>,
+    /// The path and problem of each damaged object found so far.
+    pub(super) damage: Vec<(String, String)>,
+}
+
+/// The content of an intact manifest part.
+#[derive(Debug, Default)]
+pub(super) struct Part {
+    pub(super) files: Vec<FileUse>,
+    /// The number of tablets per partition id.
+    pub(super) tablets: BTreeMap<u64, u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct FileUse {
+    pub(super) pack: PackId,
+    pub(super) blob: BlobEntry,
+    pub(super) partition: u64,
+}
+
+/// The index of a head, the path of one of its parts, and the part or its problem.
+pub(super) type ReadPart = (usize, String, std::result::Result<Part, String>);
+
+impl Head {
+    pub(super) fn may_use(&self, jobs: &BTreeSet<PackPrefix>) -> bool {
+        self.jobs.as_ref().is_none_or(|own| !own.is_disjoint(jobs))
+    }
+
+    fn describe(&mut self, info: SnapshotInfo) -> Result<()> {
+        self.others.push(checksum_in(&info.meta.name, "the meta of a snapshot")?);
+        self.parts = info.manifests.into_iter().map(|part| part.name).collect();
+        if let Some(shared) = info.shared_prefixes {
+            self.jobs = Some(shared.iter().chain([&info.pack_prefix]).map(|job| job.parse()).collect::<Result<_>>()?);
+        }
+        Ok(())
+    }
+}
+
+/// `database.table.partition` by partition id.
+pub(super) fn partition_names(info: &SnapshotInfo) -> BTreeMap<u64, String> {
+    let all = info.tables.iter().flat_map(|table| table.partitions.iter().map(move |partition| (table, partition)));
+    all.map(|(table, partition)| (partition.id, format!("{}.{}.{}", info.database, table.name, partition.name)))
+        .collect()
+}
+
+impl Repository {
+    /// The snapshots in `scope`. Those that are still being written or are already dropped are left out.
+    pub(super) async fn heads(&self, scope: &Scope) -> Result<Vec<Head>> {
+        let labels = match scope {
+            Scope::Repository => self.labels().await?,
+            Scope::Label { label, .. } => vec![crate::layout::check_label(label).map(|()| label.clone())?],
+            Scope::Schedule { label_prefix, .. } => {
+                self.labels().await?.into_iter().filter(|label| label.starts_with(label_prefix)).collect()
+            }
+        };
+        let heads = concurrently(labels, |label| self.heads_of(label, scope).boxed()).await?;
+        Ok(heads.into_iter().flatten().collect())
+    }
+
+    async fn heads_of(&self, label: String, scope: &Scope) -> Result<Vec<Head>> {
+        let (listing, mut heads) = (self.listing(&label).await?, Vec::new());
+        for (object, stat) in &listing {
+            if matches!(scope, Scope::Label { timestamp: Some(wanted), .. } if *wanted != object.timestamp) {
+                continue;
+            }
+            let guards = listing.iter().filter(|(other, _)| other.is_guard() && other.timestamp == object.timestamp);
+            let mut head = Head {
+                id: SnapshotId::new(&label, &object.timestamp)?,
+                info: None,
+                committed_ms: stat.modified_ms,
+                parts: Vec::new(),
+                jobs: None,
+                others: guards.map(|(guard, _)| guard.clone()).collect(),
+                damage: Vec::new(),
+            };
+            match object.kind {
+                ObjectKind::Info => {
+                    let path = self.layout.path_of(&head.id, object);
+                    match damage_of(self.read_listed_info(&head.id, object, stat).await)? {
+                        Ok(stored) if !includes(scope, &stored) => continue,
+                        Ok(stored) => head.describe(stored.info)?,
+                        Err(problem) => head.damage.push((path, problem)),
+                    }
+                    head.info = Some(object.clone());
+                }
+                ObjectKind::Meta if lacks_info(&listing, &head.id) && self.info_was_lost(&head.id).await? => {
+                    let path = self.layout.snapshot_object(&label, &format!("__info_{}.*", object.timestamp));
+                    head.damage.push((path, MISSING.to_owned()));
+                }
+                ObjectKind::Meta | ObjectKind::Manifest(_) | ObjectKind::Drop => continue,
+            }
+            heads.push(head);
+        }
+        Ok(heads)
+    }
+
+    async fn read_listed_info(
+        &self,
+        id: &SnapshotId,
+        object: &SnapshotObject,
+        stat: &Stat,
+    ) -> Result<StoredInfo<SnapshotInfo>> {
+        if stat.bytes > MAX_INFO_BYTES {
+            return Err(Error::corrupt(format!("an info cannot have {} bytes", stat.bytes)));
+        }
+        self.read_stored_info(id, object).await
+    }
+
+    /// A job writes its meta just before it commits. If it failed in between, its lease is still there.
+    async fn info_was_lost(&self, id: &SnapshotId) -> Result<bool> {
+        let leases = self.leases(&Remover::default(), &mut Some(0)).await?;
+        let mut writes = leases.iter().filter_map(|found| found.content.as_ref().ok()?.writes.as_ref());
+        // The job may have committed and released its lease since the first listing.
+        Ok(!writes.any(|new| new.snapshot == *id) && lacks_info(&self.listing(id.label()).await?, id))
+    }
+
+    /// Compares each head's meta and guard with the hashes in their names.
+    pub(super) async fn check_metas(&self, heads: &mut [Head]) -> Result<()> {
+        let objects = heads.iter().enumerate().flat_map(|(index, head)| {
+            head.others.iter().map(move |object| (index, self.layout.path_of(&head.id, object), object.checksum))
+        });
+        let check = |(index, path, checksum): (usize, String, Checksum)| {
+            async move { Ok(damage_of(self.check_hash(&path, checksum).await)?.err().map(|why| (index, path, why))) }
+                .boxed()
+        };
+        for (index, path, problem) in concurrently(objects.collect(), check).await?.into_iter().flatten() {
+            heads[index].damage.push((path, problem));
+        }
+        Ok(())
+    }
+
+    async fn check_hash(&self, path: &str, checksum: Checksum) -> Result<()> {
+        let (mut body, mut hasher) = (self.store.get(path, None).await?, blake3::Hasher::new());
+        while let Some(chunk) = body.try_next().await? {
+            hasher.update(&chunk);
+        }
+        if Checksum::finish(&hasher) == checksum {
+            return Ok(());
+        }
+        Err(Error::corrupt("the content does not match the BLAKE3 in its name"))
+    }
+
+    /// Reads the manifest parts of `heads`, in order.
+    pub(super) fn parts<'a>(&'a self, heads: &[Head]) -> BoxStream<'a, Result<ReadPart>> {
+        let named = heads.iter().enumerate();
+        let named: Vec<(usize, SnapshotId, String)> = named
+            .flat_map(|(index, head)| head.parts.iter().map(move |name| (index, head.id.clone(), name.clone())))
+            .collect();
+        let read = move |(index, id, name): (usize, SnapshotId, String)| {
+            async move {
+                let part = damage_of(self.read_part(&id, &name).await)?;
+                Ok((index, self.layout.snapshot_object(id.label(), &name), part))
+            }
+            .boxed()
+        };
+        stream::iter(named).map(read).buffered(PARTS_AT_ONCE).boxed()
+    }
+
+    async fn read_part(&self, id: &SnapshotId, name: &str) -> Result<Part> {
+        let (mut reader, mut part) = (self.manifest(id, name).await?, Part::default());
+        while let Some(tablet) = reader.next().await? {
+            *part.tablets.entry(tablet.partition_id).or_default() += 1;
+            for file in tablet.files() {
+                let checksum = Checksum::from_slice(&file.blake3)?;
+                let blob = BlobEntry { checksum, offset: file.offset, length: file.length };
+                part.files.push(FileUse { pack: file.pack_id()?, blob, partition: tablet.partition_id });
+            }
+        }
+        Ok(part)
+    }
+
+    /// A head's info, read again. `None` if it is gone or unreadable.
+    pub(super) async fn info_of(&self, head: &Head) -> Result<Option<SnapshotInfo>> {
+        let Some(object) = head.info.as_ref().filter(|_| !head.others.iter().all(SnapshotObject::is_guard)) else {
+            return Ok(None);
+        };
+        Ok(damage_of(self.read_info_object(&head.id, object).await)?.ok())
+    }
+
+    /// Whether the snapshot was dropped since it was listed. A drop deletes the info before anything else.
+    pub(super) async fn was_dropped(&self, head: &Head) -> Result<bool> {
+        let Some(info) = &head.info else { return Ok(false) };
+        Ok(!self.exists(&self.layout.path_of(&head.id, info)).await?)
+    }
+
+    /// Describes the damage that was found in a head.
+    pub(super) async fn findings_of(&self, head: &Head) -> Result<Vec<Finding>> {
+        let (mut all, mut unlisted) = (BTreeSet::new(), BTreeSet::new());
+        if let Some(info) = self.info_of(head).await? {
+            let mut tablets: BTreeMap<u64, u64> = BTreeMap::new();
+            let mut parts = self.parts(std::slice::from_ref(head));
+            while let Some((_, _, part)) = parts.try_next().await? {
+                for (partition, count) in part.unwrap_or_default().tablets {
+                    *tablets.entry(partition).or_default() += count;
+                }
+            }
+            let mut names = partition_names(&info);
+            all.extend(names.values().cloned());
+            let loaded = info.tables.iter().flat_map(|table| &table.partitions).filter(|found| found.version > 1);
+            let short = loaded.filter(|found| tablets.get(&found.id) != Some(&found.tablets));
+            unlisted.extend(short.filter_map(|found| names.remove(&found.id)));
+        }
+        let finding = |(object, problem): &(String, String)| {
+            let partitions = match self.layout.parse_snapshot_object(object) {
+                Some((_, found)) if found.is_guard() => BTreeSet::new(),
+                Some((_, found)) if found.is_part() => unlisted.clone(),
+                _ => all.clone(),
+            };
+            let snapshots = [head.id.label().to_owned()].into();
+            Finding { object: object.clone(), problem: problem.clone(), snapshots, partitions, truncated: false }
+        };
+        Ok(head.damage.iter().map(finding).collect())
+    }
+}
+
+fn includes(scope: &Scope, stored: &StoredInfo<SnapshotInfo>) -> bool {
+    match scope {
+        Scope::Repository | Scope::Label { .. } => true,
+        Scope::Schedule { id, .. } => stored.origin.schedule.as_ref().is_some_and(|tag| tag.id == *id),
+    }
+}
+
+/// Whether the snapshot has a meta, but neither an info nor a drop marker.
+fn lacks_info(listing: &[(SnapshotObject, Stat)], id: &SnapshotId) -> bool {
+    let has = |kind| listing.iter().any(|(object, _)| object.timestamp == id.timestamp() && object.kind == kind);
+    has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop)
+}

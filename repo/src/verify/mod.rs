@@ -1,0 +1,63 @@
+//! Verifies snapshots and repairs packs.
+//!
+//! 1. [`Repository::inventory`] checks the metadata and lists the packs to read, a bounded number at a time.
+//! 2. [`Repository::check_packs`] reads them, on any machine, and names the suspects.
+//! 3. [`Repository::conclude`] examines the suspects again, finds what they affect, and records the result.
+//!
+//! A verification takes no lease. It reports an object only if a snapshot still needs it afterwards, so a concurrent drop
+//! raises no alarm.
+//!
+//! Modules, bottom to top: `request`, `hasher` | `report`, `check`, `metadata` | `inventory`, `impact`, `rebuild` | `conclusion`.
+
+mod check;
+mod conclusion;
+mod hasher;
+mod impact;
+mod inventory;
+mod metadata;
+mod rebuild;
+mod report;
+mod request;
+
+pub use crate::health::PackDamage;
+pub use check::PackContents;
+pub use conclusion::{Examiner, Stamp, Verified};
+pub use inventory::{Inventory, SelectedPack};
+pub use report::{Finding, Report};
+pub use request::{Depth, Request, Scope, Selection};
+
+use crate::repository::Repository;
+use coffer_stdx::Result;
+use std::collections::BTreeSet;
+
+/// Follows the progress of [`Repository::verify`].
+pub trait Observer: Sync {
+    /// The packs to check have this size.
+    fn planned(&self, total_bytes: u64);
+    /// This many more bytes were checked.
+    fn read(&self, bytes: u64);
+}
+
+impl Observer for () {
+    fn planned(&self, _: u64) {}
+    fn read(&self, _: u64) {}
+}
+
+impl Repository {
+    /// Runs a whole verification in this process. Writes nothing.
+    pub async fn verify(&self, request: &Request, observer: &dyn Observer) -> Result<Report> {
+        let (mut from, mut suspects) = (0, BTreeSet::new());
+        loop {
+            let mut inventory = self.inventory(request, from).await?;
+            if from == 0 {
+                observer.planned(inventory.selected_bytes);
+            }
+            let packs = std::mem::take(&mut inventory.packs).into_iter().map(|pack| pack.contents).collect();
+            suspects.extend(self.check_packs(packs, request.depth, &|bytes| observer.read(bytes)).await?);
+            match inventory.next {
+                Some(next) => from = next,
+                None => return self.conclude(&inventory, suspects, self, None).await,
+            }
+        }
+    }
+}

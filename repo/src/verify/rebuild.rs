@@ -1,0 +1,171 @@
+//! Repairs a pack by writing it again under its own name, which heals every snapshot that uses it.
+//!
+//! The new pack is assembled and checked in a temporary file. It keeps every readable byte of the old one at its offset, so a
+//! repair cannot make things worse. A crash leaves either the old pack or the new one.
+
+use super::check::{PackContents, footer_in};
+use super::report::damage_of;
+use crate::body::CHUNK_BYTES;
+use crate::checksum::Checksum;
+use crate::health::PackDamage;
+use crate::objects::if_present;
+use crate::pack::{self, BlobEntry, FOOTER_BYTES, HEADER_BYTES, MAX_BLOBS};
+use crate::repository::Repository;
+use bytes::BytesMut;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::{ByteStream, PutOptions};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
+
+/// A range of the new pack: a referenced blob, or the bytes between two.
+struct Segment {
+    range: Range<u64>,
+    blob: Option<BlobEntry>,
+}
+
+impl Repository {
+    /// Replaces the lost blobs of a pack with local files, and writes a new trailer. `sources` lists candidates by hash, and
+    /// `spool` is an empty temporary file. Returns false, and writes nothing, if that would not improve the pack.
+    pub async fn rebuild_pack(
+        &self,
+        pack: &PackContents,
+        damage: &PackDamage,
+        sources: &HashMap<Checksum, Vec<PathBuf>>,
+        spool: File,
+    ) -> Result<bool> {
+        let lost = pack.blobs.iter().filter(|blob| damage.loses(blob));
+        let offered = |blob: &BlobEntry| Some((*blob, sources.get(&blob.checksum)?.clone()));
+        let patches: Vec<(BlobEntry, Vec<PathBuf>)> = lost.filter_map(offered).collect();
+        if patches.is_empty() && !damage.lost.is_empty() {
+            return Ok(false);
+        }
+        let path = self.layout.pack(&pack.id);
+        let old_bytes = if_present(self.store.stat(&path).await)?.map(|found| found.bytes);
+        let old = PackContents { bytes: old_bytes.unwrap_or(0), ..pack.clone() };
+        let segments = segments(&old, self.end_of_blobs(&path, &old).await?)?;
+        let mut spool = tokio::fs::File::from_std(spool);
+        if old_bytes.is_some() {
+            self.salvage(&path, &segments, &mut spool).await?;
+        }
+        let (spool, damage) = (spool.into_std().await, damage.clone());
+        let assembled = tokio::task::spawn_blocking(move || assemble(spool, &segments, &patches, &damage)).await;
+        let Some((spool, bytes)) = assembled.map_err(|error| Error::bug(format!("repair '{path}': {error}")))?? else {
+            return Ok(false);
+        };
+        // A pack that reappeared, with its file system for example, must not be overwritten with zeros.
+        let options = PutOptions { create_new: old_bytes.is_none(), length_hint: Some(bytes) };
+        self.check_there().await?;
+        self.store.put(&path, body_of(spool), options).await?;
+        self.lock_like_newest(&path).await?;
+        Ok(true)
+    }
+
+    /// Where the old pack's blobs end. Without a valid footer, any of its bytes may belong to one.
+    async fn end_of_blobs(&self, path: &str, pack: &PackContents) -> Result<u64> {
+        let tail = self.slice(path, pack.bytes.saturating_sub(FOOTER_BYTES)..pack.bytes).await;
+        let footer = damage_of(tail.and_then(|tail| footer_in(&tail, pack, path)))?;
+        Ok(footer.map_or(pack.bytes.max(pack.end()), |footer| footer.trailer_offset))
+    }
+
+    /// Copies what can be read of the old pack.
+    async fn salvage(&self, path: &str, segments: &[Segment], spool: &mut tokio::fs::File) -> Result<()> {
+        let end = segments.last().map_or(HEADER_BYTES, |last| last.range.end);
+        let copied = self.copy_readable(path, HEADER_BYTES..end, spool).await?;
+        // A damaged chunk of an encrypted pack ends the stream.
+        for segment in segments.iter().filter(|segment| copied.is_some_and(|copied| segment.range.end > copied)) {
+            self.copy_readable(path, segment.range.clone(), spool).await?;
+        }
+        Ok(spool.flush().await?)
+    }
+
+    /// Returns the offset at which corruption stopped the copy, if it did.
+    async fn copy_readable(&self, path: &str, range: Range<u64>, spool: &mut tokio::fs::File) -> Result<Option<u64>> {
+        let mut position = spool.seek(SeekFrom::Start(range.start)).await?;
+        let mut body = stream::once(self.store.get(path, Some(range))).try_flatten();
+        loop {
+            match body.try_next().await {
+                Ok(Some(chunk)) => {
+                    spool.write_all(&chunk).await?;
+                    position += chunk.len() as u64;
+                }
+                Ok(None) => return Ok(None),
+                Err(error) if error.kind() == ErrorKind::Corrupt => return Ok(Some(position)),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// Covers the pack from its header to `end`.
+fn segments(pack: &PackContents, end: u64) -> Result<Vec<Segment>> {
+    let (mut segments, mut next) = (Vec::new(), HEADER_BYTES);
+    for blob in &pack.blobs {
+        if blob.offset < next {
+            return Err(Error::corrupt("the manifests disagree about the content of the pack"));
+        }
+        segments.extend((next < blob.offset).then_some(Segment { range: next..blob.offset, blob: None }));
+        next = blob.offset.saturating_add(blob.length);
+        segments.push(Segment { range: blob.offset..next, blob: Some(*blob) });
+    }
+    segments.extend((next < end && segments.len() < MAX_BLOBS).then_some(Segment { range: next..end, blob: None }));
+    Ok(segments)
+}
+
+/// Completes the spool as a pack, and returns it with its size. `None` if no lost blob was recovered. Blocking.
+fn assemble(
+    mut spool: File,
+    segments: &[Segment],
+    patches: &[(BlobEntry, Vec<PathBuf>)],
+    damage: &PackDamage,
+) -> Result<Option<(File, u64)>> {
+    let end = segments.last().map_or(HEADER_BYTES, |last| last.range.end);
+    spool.set_len(end)?;
+    for (blob, candidates) in patches {
+        if let Some(source) = candidates.iter().find_map(|path| open_if_equal(path, blob)) {
+            spool.seek(SeekFrom::Start(blob.offset))?;
+            std::io::copy(&mut source.take(blob.length), &mut spool)?;
+        }
+    }
+    spool.rewind()?;
+    spool.write_all(&pack::header())?;
+    let (mut entries, mut improved) = (Vec::with_capacity(segments.len()), damage.lost.is_empty());
+    for Segment { range, blob } in segments {
+        let length = range.end - range.start;
+        let checksum = hash((&spool).take(length))?;
+        match blob {
+            Some(blob) if damage.loses(blob) => improved |= checksum == blob.checksum,
+            Some(blob) if checksum != blob.checksum => {
+                return Err(Error::conflict("the pack changed during the repair; run REPAIR SNAPSHOT again"));
+            }
+            _ => {}
+        }
+        entries.push(BlobEntry { checksum, offset: range.start, length });
+    }
+    let trailer = pack::trailer(&entries, end);
+    spool.write_all(&trailer)?;
+    spool.rewind()?;
+    Ok(improved.then_some((spool, end + trailer.len() as u64)))
+}
+
+/// A source may have been compacted away, or be damaged itself.
+fn open_if_equal(path: &Path, blob: &BlobEntry) -> Option<File> {
+    let mut file = File::open(path).ok()?;
+    (hash(&file).ok()? == blob.checksum && file.rewind().is_ok()).then_some(file)
+}
+
+fn hash(reader: impl Read) -> std::io::Result<Checksum> {
+    Ok(Checksum::finish(blake3::Hasher::new().update_reader(reader)?))
+}
+
+fn body_of(file: File) -> ByteStream {
+    let next = |mut file: tokio::fs::File| async move {
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
+        Ok::<_, Error>((file.read_buf(&mut chunk).await? > 0).then(|| (chunk.freeze(), file)))
+    };
+    stream::try_unfold(tokio::fs::File::from_std(file), next).boxed()
+}

@@ -1,0 +1,7 @@
+//! Verification and repair against a repository in memory.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod damage;
+mod fixture;
+mod results;
