@@ -115,6 +115,11 @@ fn seen(context: &Context) -> Seen {
         meta: context.meta.figures(),
         now_ms: coffer_stdx::time::now_ms(),
         schedules_failed: state.schedules.values().map(|one| (one.spec.name.clone(), one.has_failed())).collect(),
+        repositories: state
+            .repository_health
+            .iter()
+            .filter_map(|(id, health)| Some((state.repositories.get(id)?.name.clone(), *health)))
+            .collect(),
         last_jobs: coffer_fe_backup::last_jobs(&state),
         nodes_alive: [("backend", count(backends)), ("broker", count(brokers.count()))],
     }

@@ -1,6 +1,7 @@
 //! Every metric of a frontend.
 
 use coffer_fe_backup::LastJobs;
+use coffer_fe_meta::catalog::verify::RepositoryHealth;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::jobs::JobKind;
 use coffer_fe_raft::Figures;
@@ -30,6 +31,8 @@ pub struct Metrics {
     last_job_failed: IntGaugeVec,
     last_backup_age: IntGaugeVec,
     schedule_failed: IntGaugeVec,
+    verification_age: IntGaugeVec,
+    damaged_snapshots: IntGaugeVec,
 }
 
 /// What is counted when the page is asked for.
@@ -49,6 +52,8 @@ pub struct Seen {
     pub last_jobs: BTreeMap<String, LastJobs>,
     /// Whether each backup schedule has an error, by name.
     pub schedules_failed: BTreeMap<String, bool>,
+    /// The latest verification results of each repository, by name.
+    pub repositories: BTreeMap<String, RepositoryHealth>,
     /// The current time, milliseconds since the epoch.
     pub now_ms: u64,
 }
@@ -95,6 +100,14 @@ impl Metrics {
                 opts("backup_schedule_failed", "1 while a backup schedule has a LastError."),
                 &["schedule"],
             )?,
+            verification_age: IntGaugeVec::new(
+                opts("last_verification_age_seconds", "Seconds since the last verification of a repository finished."),
+                &["repository", "coverage"],
+            )?,
+            damaged_snapshots: IntGaugeVec::new(
+                opts("damaged_snapshots", "Snapshots with known damage after the last verification of a repository."),
+                &["repository"],
+            )?,
         };
         let registry = &metrics.registry;
         registry.register(Box::new(metrics.connections.clone()))?;
@@ -111,6 +124,8 @@ impl Metrics {
         registry.register(Box::new(metrics.last_job_failed.clone()))?;
         registry.register(Box::new(metrics.last_backup_age.clone()))?;
         registry.register(Box::new(metrics.schedule_failed.clone()))?;
+        registry.register(Box::new(metrics.verification_age.clone()))?;
+        registry.register(Box::new(metrics.damaged_snapshots.clone()))?;
         Ok(metrics)
     }
 
@@ -150,6 +165,7 @@ impl Metrics {
             self.meta.with_label_values(&[what]).set(number(value));
         }
         self.show_last_jobs(&seen.last_jobs, seen.now_ms);
+        self.show_health(&seen.repositories, seen.now_ms);
         self.schedule_failed.reset();
         for (schedule, failed) in &seen.schedules_failed {
             self.schedule_failed.with_label_values(&[schedule]).set(i64::from(*failed));
@@ -160,6 +176,18 @@ impl Metrics {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
+    fn show_health(&self, repositories: &BTreeMap<String, RepositoryHealth>, now_ms: u64) {
+        self.verification_age.reset();
+        self.damaged_snapshots.reset();
+        for (repository, health) in repositories {
+            self.damaged_snapshots.with_label_values(&[repository]).set(health.damaged_snapshots.cast_signed());
+            for (coverage, at_ms) in [("any", Some(health.checked_ms)), ("full", health.verified_ms)] {
+                let Some(age_s) = at_ms.map(|at_ms| now_ms.abs_diff(at_ms) / 1_000) else { continue };
+                self.verification_age.with_label_values(&[repository.as_str(), coverage]).set(age_s.cast_signed());
+            }
+        }
+    }
+
     fn show_last_jobs(&self, last: &BTreeMap<String, LastJobs>, now_ms: u64) {
         // Databases go and get other names.
         self.last_backup.reset();
@@ -168,7 +196,8 @@ impl Metrics {
         for (database, jobs) in last {
             if let Some(at_ms) = jobs.backed_up_ms {
                 self.last_backup.with_label_values(&[database]).set((at_ms / 1_000).cast_signed());
-                let age_s = now_ms.saturating_sub(at_ms) / 1_000;
+                // After the clock was set back, a backup from the future must not look fresh.
+                let age_s = now_ms.abs_diff(at_ms) / 1_000;
                 self.last_backup_age.with_label_values(&[database]).set(age_s.cast_signed());
             }
             for kind in JobKind::ALL {

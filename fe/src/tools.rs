@@ -137,6 +137,7 @@ fn dump(offline: &Offline, out: &mut impl Write) -> Result<()> {
         let key = match kind {
             JobKind::Backup => "backups",
             JobKind::Restore => "restores",
+            JobKind::Verify => "verifications",
         };
         write!(out, ",\n\"{key}\": ")?;
         list(out, state.jobs().filter(|job| job.kind() == kind))?;

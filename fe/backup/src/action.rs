@@ -1,6 +1,8 @@
 //! The closed list of what a job may ask for, and of what comes back.
 
+use crate::verify_state::Listing;
 use coffer_fe_meta::catalog::job::ManifestPart;
+use coffer_fe_meta::catalog::verify::VerifyResult;
 use coffer_fe_meta::command::{Command, Counts};
 use coffer_proto::ids::{BackendId, JobId, TabletId};
 use coffer_stdx::{Error, Result};
@@ -44,6 +46,12 @@ pub enum Key {
     Release(BackendId),
     /// Remove what the job owns in the repository.
     Leftovers,
+    /// Check the metadata and list the packs to verify, from this position on.
+    Inventory(u64),
+    /// Read one batch of packs.
+    Check(u32),
+    /// Examine or repair the suspects, and record the result.
+    Conclude,
 }
 
 impl fmt::Display for Key {
@@ -58,6 +66,9 @@ impl fmt::Display for Key {
             Key::Activate(backend) => write!(f, "activate-{backend}"),
             Key::Release(backend) => write!(f, "release-{backend}"),
             Key::Leftovers => f.write_str("leftovers"),
+            Key::Inventory(_) => f.write_str("inventory"),
+            Key::Check(batch) => write!(f, "check-{batch}"),
+            Key::Conclude => f.write_str("conclude"),
         }
     }
 }
@@ -73,7 +84,8 @@ impl Key {
             Key::Download(part) => format!("download/{job}/{part}"),
             Key::Activate(backend) => format!("activate/{job}/{backend}"),
             Key::Release(_) => format!("release/{job}"),
-            Key::Meta | Key::Info | Key::Leftovers => format!("{self}/{job}"),
+            Key::Check(batch) => format!("check/{job}/{batch}"),
+            Key::Meta | Key::Info | Key::Leftovers | Key::Inventory(_) | Key::Conclude => format!("{self}/{job}"),
         }
     }
 }
@@ -116,6 +128,12 @@ pub enum Fact {
     Meta(String),
     /// Bytes of a download.
     Downloaded(u64),
+    /// The packs to verify.
+    Listed(Listing),
+    /// The ids of the packs that failed their check.
+    Checked(Vec<String>),
+    /// The result of a verification.
+    Concluded(VerifyResult),
     /// Nothing more to say.
     Done,
 }

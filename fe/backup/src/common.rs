@@ -1,4 +1,4 @@
-//! What the plans of both kinds of job share: ending one, and cleaning up after its end. Pure.
+//! What the plans of all kinds of job share: ending one, and cleaning up after its end. Pure.
 
 use crate::action::{Action, Key, Task};
 use crate::cluster_status::Facts;
@@ -96,7 +96,10 @@ pub(super) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
             | Key::Unlink(_)
             | Key::Prepare(_)
             | Key::Download(_)
-            | Key::Activate(_) => actions.push(Action::Stop(*key)),
+            | Key::Activate(_)
+            | Key::Inventory(_)
+            | Key::Check(_)
+            | Key::Conclude => actions.push(Action::Stop(*key)),
         }
     }
     clear

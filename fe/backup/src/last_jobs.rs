@@ -23,6 +23,7 @@ impl LastJobs {
         match kind {
             JobKind::Backup => self.backup_cancelled,
             JobKind::Restore => self.restore_cancelled,
+            JobKind::Verify => None,
         }
     }
 }
@@ -36,7 +37,8 @@ pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
     }
     // Ids grow, so the newest job comes last.
     for job in state.jobs().filter(|job| !job.is_active()) {
-        let last = last.entry(job.database()).or_default();
+        let Some(db) = job.database() else { continue };
+        let last = last.entry(db).or_default();
         match job {
             JobRef::Backup(job) => {
                 let finished = job.state == BackupState::Finished;
@@ -46,6 +48,7 @@ pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
                 }
             }
             JobRef::Restore(job) => last.restore_cancelled = Some(job.state != RestoreState::Finished),
+            JobRef::Verify(_) => {}
         }
     }
     last.into_iter().filter_map(|(db, last)| Some((state.databases.get(&db)?.name.clone(), last))).collect()

@@ -1,13 +1,13 @@
-//! Backup and restore jobs on the leader.
+//! Backup, restore and verify jobs on the leader.
 //!
 //! A job is its record in the replicated state; everything else here can be lost. [`backup`] and [`restore`] decide what
 //! to do next from the record, a [`runtime_state`] and [`cluster_status`] (pure); `scheduler::driver` asks them after every event and carries out
 //! the answer, `scheduler::runner` does the tasks. Each state is a log entry of its own before its tasks run; every task may be
 //! repeated; a late driver's proposal names the state it was made in and is refused when that has passed.
 //!
-//! Modules, bottom to top: `action`, `cluster_status`, `last_jobs`, `placement`, `links`, `rate`, `stalled_backend` | `retry_policy` |
+//! Modules, bottom to top: `verify_state` | `action`, `cluster_status`, `last_jobs`, `placement`, `links`, `rate`, `stalled_backend` | `retry_policy` |
 //! `runtime_state` | `common`, `replicas` | `lost_backend` | `backup`, `restore`, `snapshot`, `progress`, `bases`,
-//! `boundaries`, `lease` | `scheduler`, `estimate`. [`submit`]
+//! `boundaries`, `lease`, `verify`, `global` | `scheduler`, `estimate`. [`submit`]
 //! turns statements into job records and uses none of them.
 
 pub mod action;
@@ -17,6 +17,7 @@ pub mod boundaries;
 pub mod cluster_status;
 mod common;
 pub mod estimate;
+pub mod global;
 mod last_jobs;
 mod lease;
 mod links;
@@ -37,6 +38,8 @@ mod simulation;
 pub mod snapshot;
 mod stalled_backend;
 pub mod submit;
+pub mod verify;
+pub mod verify_state;
 
 pub use cluster_status as facts;
 pub use runtime_state as memory;
@@ -73,6 +76,7 @@ pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shut
         lease_attempts: jobs.lease_attempts.clone(),
         contents: Contents::default(),
         leasing: Arc::default(),
+        verification: Arc::default(),
         clock: scheduler::clock::Clock::start(),
     };
     shutdown.spawn(scheduler::driver::supervise(runner, shutdown.clone()));

@@ -32,7 +32,7 @@ pub struct TaskProgress {
 pub struct JobProgress {
     /// Tasks that run or failed.
     pub tasks: BTreeMap<Key, TaskProgress>,
-    /// Bytes of finished downloads this leader heard of.
+    /// Bytes of finished downloads or checks this leader heard of.
     pub downloaded: u64,
     /// Files linked so far.
     pub files: u64,
@@ -144,7 +144,7 @@ impl ProgressBoard {
             (*key, shown)
         };
         board.shown.tasks = memory.tasks.iter().map(task).collect();
-        board.shown.downloaded = memory.downloaded.values().sum();
+        board.shown.downloaded = memory.downloaded.values().sum::<u64>() + memory.verifying.checked_bytes();
         (board.shown.files, board.shown.bytes) = (memory.counts.files, memory.counts.bytes);
         board.shown.passed_over = memory.passed_over();
         if let Some(moved) = moved {

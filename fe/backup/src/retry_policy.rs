@@ -7,7 +7,8 @@
 //! | request | INVALID NOT_SUPPORTED ALREADY_EXISTS DENIED NO_SPACE BUG | other replica | end | end | end | end | five tries |
 //!
 //! *Again*: after a delay that doubles up to half a minute, until the job's timeout; the error is shown meanwhile. *End*:
-//! the job is cancelled with this error as its cause.
+//! the job is cancelled with this error as its cause. A verification reports bad bytes as its result, so any error of its
+//! tasks that is not passing ends it.
 //!
 //! A storage that denies a task something, but with keys that were replaced since the task began, has said nothing about the
 //! new ones: that passes ([`with_new_keys`]).

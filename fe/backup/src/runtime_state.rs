@@ -10,6 +10,7 @@ use crate::links::{LINKS, Links};
 use crate::placement::Kept;
 use crate::retry_policy::{Verdict, is_passing, verdict};
 use crate::stalled_backend::StalledBackends;
+use crate::verify_state::Verifying;
 use coffer_fe_meta::catalog::job::ManifestPart;
 use coffer_fe_meta::command::Counts;
 use coffer_proto::ids::{BackendId, TabletId};
@@ -71,6 +72,8 @@ pub struct Memory {
     pub fatal: Option<Error>,
     /// Of a restore: who downloads what.
     pub(super) placement: Kept,
+    /// Of a verification.
+    pub verifying: Verifying,
 }
 
 /// Whether a task may start.
@@ -207,6 +210,15 @@ impl Memory {
                 }
                 self.done.insert(key);
             }
+            (Key::Inventory(_), Fact::Listed(listing)) => {
+                self.verifying.listing = Some(listing);
+                self.verifying.checked.clear();
+            }
+            (Key::Check(batch), Fact::Checked(suspects)) => {
+                self.verifying.checked.insert(batch);
+                self.verifying.suspects.extend(suspects);
+            }
+            (Key::Conclude, Fact::Concluded(result)) => self.verifying.result = Some(result),
             (_, _) => drop(self.done.insert(key)),
         }
     }

@@ -211,6 +211,7 @@ impl Scale {
                 files: 3 * task.tablets.len() as u64,
                 reused_bytes: 0,
             }),
+            Key::Inventory(_) | Key::Check(_) | Key::Conclude => panic!("a task of a verification"),
             Key::Meta => {
                 let meta = snapshot::meta(&self.state.backups[&job]);
                 assert!(!serde_json::to_vec(&meta).unwrap().is_empty());

@@ -382,6 +382,7 @@ impl World {
                 Fact::Done
             }
             Key::Info | Key::Prepare(_) | Key::Leftovers => Fact::Done,
+            Key::Inventory(_) | Key::Check(_) | Key::Conclude => panic!("a task of a verification"),
         }))
     }
 }

@@ -126,6 +126,7 @@ pub(crate) fn origin(job: &BackupJob) -> Origin {
         repository_name: Some(job.repository_name.clone()),
         incremental: job.incremental,
         partial: job.partial,
+        database_properties: job.db_properties.clone(),
         schedule: job.schedule.clone().map(|run| ScheduleTag { id: run.id, name: run.name, sequence: run.sequence }),
     }
 }

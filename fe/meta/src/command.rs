@@ -16,7 +16,10 @@ use coffer_table::Schema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+mod protection;
+
 pub use crate::definition::{NewPartition, Placement};
+pub use protection::{GlobalRestore, RestoredSchedule, VerifyChange};
 
 /// A change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -247,6 +250,15 @@ pub enum Command {
         change: ScheduleChange,
         now_ms: u64,
     },
+    /// A step of a VERIFY or REPAIR job.
+    Verify {
+        change: VerifyChange,
+        now_ms: u64,
+    },
+    RestoreGlobal {
+        restore: Box<GlobalRestore>,
+        now_ms: u64,
+    },
     /// What ALTER TABLE, RECOVER, views and the recycle bin change.
     Define(Definition),
     /// Changes of several proposals that share one entry of the log: one after the other, each with an outcome of its own.
@@ -307,6 +319,12 @@ pub enum ScheduleChange {
     Start {
         ticket: u64,
         backup: Box<NewBackup>,
+    },
+    /// The global snapshot of a queued run was written.
+    GlobalDone {
+        ticket: u64,
+        label: String,
+        sequence: u64,
     },
     /// A queued run was not submitted. It stays queued with `retry`. No error means that there was nothing to back up.
     NotStarted {

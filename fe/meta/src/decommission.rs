@@ -82,6 +82,7 @@ impl State {
         let uses_backend = |job: &JobRef<'_>| match job {
             JobRef::Backup(job) => backup_on(job, backend),
             JobRef::Restore(job) => restore_on(job, backend),
+            JobRef::Verify(_) => false,
         };
         left.job = self.active_jobs().find(uses_backend).map(RunningJob::from);
         left

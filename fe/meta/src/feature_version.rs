@@ -5,13 +5,14 @@
 //! [`Command::UseRules`] on, which the leader writes as soon as every frontend says that it knows these rules
 //! (`raft::upgrade`); until then all go on as before. A frontend that finds newer rules than it knows stops.
 
-use crate::command::{Command, NewRestore};
+use crate::catalog::schedule::VERIFY_EVERY;
+use crate::command::{Command, NewRestore, ScheduleChange};
 use crate::definition::Definition;
 use crate::error::{Error, Result};
 use crate::state::State;
 
 /// The newest rules that this build knows.
-pub const KNOWN: u32 = INCREMENTAL;
+pub const KNOWN: u32 = PROTECTION;
 /// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
 /// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
 /// were changed meanwhile is refused.
@@ -29,6 +30,8 @@ pub const COLUMN_HISTORY: u32 = 5;
 
 /// Incremental backups, the backup history and backup schedules.
 pub const INCREMENTAL: u32 = 6;
+/// Verification, repair, encrypted and locked repositories, global snapshots, and database properties in snapshots.
+pub const PROTECTION: u32 = 7;
 
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
 fn since(state: &State, command: &Command) -> u32 {
@@ -38,10 +41,23 @@ fn since(state: &State, command: &Command) -> u32 {
         Command::CreateBackup(new) if new.incremental => INCREMENTAL,
         Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,
         Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
-        Command::Schedule { .. } => INCREMENTAL,
+        Command::Verify { .. } | Command::RestoreGlobal { .. } => PROTECTION,
+        Command::Schedule { change, .. } => match change {
+            ScheduleChange::Create(spec) if spec.verifies() => PROTECTION,
+            ScheduleChange::Alter { properties, .. } if properties.contains_key(VERIFY_EVERY) => PROTECTION,
+            ScheduleChange::GlobalDone { .. } => PROTECTION,
+            _ => INCREMENTAL,
+        },
+        Command::CreateRepository(new) if new.properties.keys().any(|name| protects(name)) => PROTECTION,
+        Command::AlterRepository(change) if change.properties.keys().any(|name| protects(name)) => PROTECTION,
         Command::Once { command, .. } => since(state, command),
         _ => 0,
     }
+}
+
+/// An older frontend would send these repository properties, a master key among them, to the storage or a broker.
+fn protects(property: &str) -> bool {
+    property.starts_with("encryption.") || property.starts_with("object_lock.")
 }
 
 fn needs_column_history(state: &State, restore: &NewRestore) -> bool {

@@ -4,6 +4,7 @@
 use crate::catalog::job::{BackupJob, RestoreJob};
 use crate::catalog::map::Map;
 use crate::catalog::table::Table;
+use crate::catalog::verify::VerifyJob;
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::Serialize;
@@ -15,7 +16,7 @@ pub struct RunningJob {
     pub id: JobId,
     /// Its label.
     pub label: String,
-    /// BACKUP or RESTORE.
+    /// Its kind.
     pub kind: JobKind,
 }
 
@@ -26,17 +27,22 @@ pub enum JobKind {
     Backup,
     /// RESTORE.
     Restore,
+    /// VERIFY or REPAIR.
+    Verify,
 }
 
 impl JobKind {
     /// Every kind, in the order of [`State::jobs`].
-    pub const ALL: [JobKind; 2] = [JobKind::Backup, JobKind::Restore];
+    pub const ALL: [JobKind; 3] = [JobKind::Backup, JobKind::Restore, JobKind::Verify];
+    /// The kinds that run in a database.
+    pub const IN_DATABASE: [JobKind; 2] = [JobKind::Backup, JobKind::Restore];
 
     /// The name used in messages, metric labels and SHOW PROC paths.
     pub fn name(self) -> &'static str {
         match self {
             JobKind::Backup => "backup",
             JobKind::Restore => "restore",
+            JobKind::Verify => "verify",
         }
     }
 }
@@ -49,12 +55,15 @@ pub enum JobRef<'a> {
     Backup(&'a BackupJob),
     /// A RESTORE job.
     Restore(&'a RestoreJob),
+    /// A VERIFY or REPAIR job.
+    Verify(&'a VerifyJob),
 }
 
 /// A mutable job of any kind, for `apply`.
 pub(super) enum JobMut<'a> {
     Backup(&'a mut BackupJob),
     Restore(&'a mut RestoreJob),
+    Verify(&'a mut VerifyJob),
 }
 
 impl<'a> JobRef<'a> {
@@ -63,6 +72,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(_) => JobKind::Backup,
             JobRef::Restore(_) => JobKind::Restore,
+            JobRef::Verify(_) => JobKind::Verify,
         }
     }
 
@@ -71,6 +81,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => job.id,
             JobRef::Restore(job) => job.id,
+            JobRef::Verify(job) => job.id,
         }
     }
 
@@ -79,22 +90,25 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => &job.label,
             JobRef::Restore(job) => &job.label,
+            JobRef::Verify(job) => job.label(),
         }
     }
 
-    /// The timestamp of the snapshot.
+    /// The timestamp of the snapshot that it writes or restores.
     pub fn timestamp(self) -> &'a str {
         match self {
             JobRef::Backup(job) => &job.timestamp,
             JobRef::Restore(job) => &job.timestamp,
+            JobRef::Verify(_) => "",
         }
     }
 
-    /// The database the job runs in.
-    pub fn database(self) -> DbId {
+    /// The database the job runs in, if it has one.
+    pub fn database(self) -> Option<DbId> {
         match self {
-            JobRef::Backup(job) => job.db,
-            JobRef::Restore(job) => job.db,
+            JobRef::Backup(job) => Some(job.db),
+            JobRef::Restore(job) => Some(job.db),
+            JobRef::Verify(_) => None,
         }
     }
 
@@ -103,6 +117,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => job.repository,
             JobRef::Restore(job) => job.repository,
+            JobRef::Verify(job) => job.spec.repository,
         }
     }
 
@@ -111,6 +126,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => job.state.name(),
             JobRef::Restore(job) => job.state.name(),
+            JobRef::Verify(job) => job.state_name(),
         }
     }
 
@@ -119,6 +135,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => job.used_ms,
             JobRef::Restore(job) => job.used_ms,
+            JobRef::Verify(job) => job.used_ms,
         }
     }
 
@@ -127,6 +144,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => !job.state.is_over(),
             JobRef::Restore(job) => !job.state.is_over(),
+            JobRef::Verify(job) => !job.is_over(),
         }
     }
 
@@ -135,6 +153,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => job.cleaned,
             JobRef::Restore(job) => job.cleaned,
+            JobRef::Verify(job) => job.is_over(),
         }
     }
 
@@ -143,14 +162,16 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => job.is_done(),
             JobRef::Restore(job) => job.cleaned,
+            JobRef::Verify(job) => job.is_over(),
         }
     }
 
-    /// Whether the job may still read, write or delete files of its snapshot.
+    /// Whether the job may still need, write or delete files of its snapshot.
     pub fn uses_snapshot(self) -> bool {
         match self {
             JobRef::Backup(job) => job.works_in_repository(),
             JobRef::Restore(job) => !job.state.is_over(),
+            JobRef::Verify(_) => false,
         }
     }
 
@@ -159,6 +180,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => !job.cleaned,
             JobRef::Restore(job) => !job.state.is_over(),
+            JobRef::Verify(_) => false,
         }
     }
 
@@ -175,6 +197,7 @@ impl<'a> JobRef<'a> {
         match self {
             JobRef::Backup(job) => job.tables.iter().collect(),
             JobRef::Restore(job) => job.targets.iter().map(|target| &target.table).collect(),
+            JobRef::Verify(_) => Vec::new(),
         }
     }
 }
@@ -193,6 +216,8 @@ impl State {
         let State {
             backups,
             restores,
+            verifications,
+            repository_health: _,
             backup_history: _,
             cluster_id: _,
             rules: _,
@@ -210,8 +235,11 @@ impl State {
             transactions: _,
             bin: _,
         } = self;
-        let kinds: [Box<dyn Iterator<Item = JobRef<'_>> + Send + '_>; JobKind::ALL.len()] =
-            [Box::new(backups.values().map(JobRef::Backup)), Box::new(restores.values().map(JobRef::Restore))];
+        let kinds: [Box<dyn Iterator<Item = JobRef<'_>> + Send + '_>; JobKind::ALL.len()] = [
+            Box::new(backups.values().map(JobRef::Backup)),
+            Box::new(restores.values().map(JobRef::Restore)),
+            Box::new(verifications.values().map(JobRef::Verify)),
+        ];
         kinds.into_iter().flatten()
     }
 
@@ -225,12 +253,13 @@ impl State {
         JobKind::ALL.into_iter().find_map(|kind| match kind {
             JobKind::Backup => self.backups.get(&id).map(JobRef::Backup),
             JobKind::Restore => self.restores.get(&id).map(JobRef::Restore),
+            JobKind::Verify => self.verifications.get(&id).map(JobRef::Verify),
         })
     }
 
     /// The job that runs in a database; there is at most one.
     pub fn running_job(&self, db: DbId) -> Option<RunningJob> {
-        self.active_jobs().find(|job| job.database() == db).map(RunningJob::from)
+        self.active_jobs().find(|job| job.database() == Some(db)).map(RunningJob::from)
     }
 
     /// A running job that uses a repository.
@@ -245,6 +274,7 @@ impl State {
             match kind {
                 JobKind::Backup => state.backups = Map::new(),
                 JobKind::Restore => state.restores = Map::new(),
+                JobKind::Verify => state.verifications = Map::new(),
             }
         }
         state
@@ -255,6 +285,7 @@ impl State {
         match kind {
             JobKind::Backup => self.backups.get_mut(&id).map(JobMut::Backup),
             JobKind::Restore => self.restores.get_mut(&id).map(JobMut::Restore),
+            JobKind::Verify => self.verifications.get_mut(&id).map(JobMut::Verify),
         }
     }
 
@@ -264,6 +295,7 @@ impl State {
             match kind {
                 JobKind::Backup => self.backups.retain(|_, job| !remove(JobRef::Backup(job))),
                 JobKind::Restore => self.restores.retain(|_, job| !remove(JobRef::Restore(job))),
+                JobKind::Verify => self.verifications.retain(|_, job| !remove(JobRef::Verify(job))),
             }
         }
     }

@@ -54,6 +54,10 @@ pub const MAX_TABLETS_PER_JOB: usize = 300_000;
 pub const TABLETS_PER_JOB_CEILING: usize = 1_000_000;
 /// Ended backup and restore jobs kept per database, for SHOW.
 pub const MAX_ENDED_JOBS_PER_DATABASE: usize = 10;
+/// VERIFY and REPAIR jobs that run at a time.
+pub const MAX_RUNNING_VERIFICATIONS: usize = 16;
+/// Ended VERIFY and REPAIR jobs kept for SHOW: this many manual ones, and this many scheduled ones.
+pub const MAX_ENDED_VERIFICATIONS: usize = 50;
 /// Cancelled backups kept per database beyond those, because their repository is to be looked through again.
 pub const MAX_SWEPT_JOBS_PER_DATABASE: usize = 100;
 /// INDEX definitions of one table; they are kept and do nothing.

@@ -9,6 +9,7 @@ use crate::catalog::map::Map;
 use crate::catalog::recycle_bin::BinEntry;
 use crate::catalog::schedule::Schedule;
 use crate::catalog::transaction::Transaction;
+use crate::catalog::verify::{RepositoryHealth, VerifyJob};
 use crate::requests::Requests;
 use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId, TransactionId};
 use serde::{Deserialize, Serialize};
@@ -58,6 +59,12 @@ pub struct State {
     pub backup_history: Map<DbId, BackupHistory>,
     /// By id; the last few per database are kept when ended.
     pub restores: Map<JobId, RestoreJob>,
+    /// VERIFY and REPAIR jobs by id; the last few are kept when ended.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub verifications: Map<JobId, VerifyJob>,
+    /// The latest verification results of each repository.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub repository_health: BTreeMap<RepositoryId, RepositoryHealth>,
     /// What was dropped and can be brought back, by the id it had.
     #[serde(default)]
     pub bin: Map<u64, BinEntry>,
@@ -86,6 +93,8 @@ impl Default for State {
             backups: Map::new(),
             backup_history: Map::new(),
             restores: Map::new(),
+            verifications: Map::new(),
+            repository_health: BTreeMap::new(),
             bin: Map::new(),
         }
     }

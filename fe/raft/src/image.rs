@@ -51,6 +51,8 @@ enum Kind {
     Restore = 7,
     /// Something in the recycle bin.
     Bin = 8,
+    /// A verify job.
+    Verify = 9,
     /// Nothing follows.
     End = 255,
 }
@@ -59,6 +61,7 @@ fn job_section(kind: JobKind) -> Kind {
     match kind {
         JobKind::Backup => Kind::Backup,
         JobKind::Restore => Kind::Restore,
+        JobKind::Verify => Kind::Verify,
     }
 }
 
@@ -175,6 +178,10 @@ fn add<R: Read>(state: &mut State, kind: u8, body: &[u8], reader: &Reader<'_, R>
             JobKind::Restore => {
                 let one: coffer_fe_meta::catalog::job::RestoreJob = reader.json(body)?;
                 state.restores.insert(one.id, one);
+            }
+            JobKind::Verify => {
+                let one: coffer_fe_meta::catalog::verify::VerifyJob = reader.json(body)?;
+                state.verifications.insert(one.id, one);
             }
         }
     } else if kind == Kind::Bin as u8 {

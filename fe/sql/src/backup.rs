@@ -1,8 +1,8 @@
 //! BACKUP, RESTORE, PRUNE, their EXPLAIN and CANCEL forms, and statements about one snapshot.
 
 use crate::ast::{
-    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, ObjectName, Objects, Restore, RestoreDatabase,
-    RowOperator, Statement, TableRef,
+    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, GlobalSnapshot, ObjectName, Objects, Restore,
+    RestoreDatabase, RowOperator, Statement, TableRef,
 };
 use crate::cursor::Cursor;
 use crate::names;
@@ -16,6 +16,16 @@ pub(super) fn parse(cursor: &mut Cursor<'_>, explain: bool) -> Result<Statement>
         cursor.need("REPOSITORY")?;
         let repository = cursor.name("a repository name")?;
         if explain { BackupStatement::ExplainPrune { repository } } else { BackupStatement::Prune { repository } }
+    } else if cursor.eat_all(&["RESTORE", "GLOBAL"]) {
+        let global = global(cursor, "FROM")?;
+        if explain { BackupStatement::ExplainRestoreGlobal(global) } else { BackupStatement::RestoreGlobal(global) }
+    } else if cursor.eat_all(&["BACKUP", "GLOBAL"]) {
+        if explain {
+            return Err(Error::not_supported(
+                "EXPLAIN BACKUP GLOBAL is not supported: a global snapshot has no table data",
+            ));
+        }
+        BackupStatement::BackupGlobal(global(cursor, "TO")?)
     } else if cursor.eat_all(&["RESTORE", "DATABASE"]) {
         let restore = restore_database(cursor)?;
         if explain {
@@ -49,6 +59,17 @@ fn backup(cursor: &mut Cursor<'_>) -> Result<Backup> {
     let objects = objects_to_back_up(cursor)?;
     let properties = cursor.optional_properties()?;
     Ok(Backup { label, repository, objects, properties })
+}
+
+/// `SNAPSHOT label {TO | FROM} repo [PROPERTIES (...)]`, after BACKUP GLOBAL or RESTORE GLOBAL.
+fn global(cursor: &mut Cursor<'_>, direction: &str) -> Result<GlobalSnapshot> {
+    let ObjectName { database, name: label } = label(cursor)?;
+    if let Some(database) = database {
+        return Err(Error::invalid(format!("A global snapshot has no database; remove '{database}.' from its label")));
+    }
+    cursor.need(direction)?;
+    let repository = cursor.name("a repository name")?;
+    Ok(GlobalSnapshot { label, repository, properties: cursor.optional_properties()? })
 }
 
 /// `[{ON | EXCLUDE} (tables)]`, without aliases.
@@ -113,10 +134,9 @@ fn in_database(label: ObjectName, database: Option<String>) -> Result<ObjectName
 /// What other systems save besides databases.
 fn refuse_scope(cursor: &Cursor<'_>, statement: &str) -> Result<()> {
     let scope = if cursor.is("ALL") { "EXTERNAL" } else { cursor.peek_word().unwrap_or_default() };
-    if ["EXTERNAL", "GLOBAL"].iter().any(|known| known.eq_ignore_ascii_case(scope)) {
-        let scope = scope.to_ascii_uppercase();
+    if scope.eq_ignore_ascii_case("EXTERNAL") {
         return Err(Error::not_supported(format!(
-            "{statement} {scope} is not supported: write {statement} SNAPSHOT [db.]label ..."
+            "{statement} EXTERNAL is not supported: write {statement} SNAPSHOT [db.]label ..."
         )));
     }
     Ok(())
@@ -160,7 +180,7 @@ pub(super) fn alter_snapshot(cursor: &mut Cursor<'_>) -> Result<Statement> {
 }
 
 /// The label, repository and timestamp of `SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`.
-fn stored_snapshot(cursor: &mut Cursor<'_>, verb: &str) -> Result<(String, String, Option<String>)> {
+pub(super) fn stored_snapshot(cursor: &mut Cursor<'_>, verb: &str) -> Result<(String, String, Option<String>)> {
     let label = label(cursor)?;
     if let Some(database) = label.database {
         return Err(Error::invalid(format!(

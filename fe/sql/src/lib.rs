@@ -35,6 +35,7 @@ mod show;
 mod show_empty;
 mod table;
 mod types;
+mod verify;
 mod view;
 pub mod view_text;
 
@@ -145,7 +146,10 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
         "ADMIN" => admin::parse(cursor),
         "HELP" => admin::help(cursor),
         "BACKUP" | "RESTORE" | "PRUNE" => backup::parse(cursor, false),
+        "VERIFY" => verify::parse(cursor),
+        "REPAIR" if cursor.is_nth(1, "SNAPSHOT") => verify::parse(cursor),
         "CANCEL" if cursor.eat_all(&["CANCEL", "DECOMMISSION", "BACKEND"]) => cluster::cancel_decommission(cursor),
+        "CANCEL" if cursor.eat_all(&["CANCEL", "VERIFY"]) => verify::cancel(cursor),
         "CANCEL" => backup::cancel(cursor),
         "USE" | "SET" | "BEGIN" | "START" | "COMMIT" | "ROLLBACK" | "SAVEPOINT" | "SYNC" | "KILL" => {
             session::parse(cursor)

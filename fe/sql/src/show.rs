@@ -56,6 +56,8 @@ fn backup(cursor: &mut Cursor<'_>) -> Result<Option<BackupStatement>> {
         BackupStatement::ShowRestore { database, brief, filter: label_filter(cursor, "Label", RESTORE_WHERE)? }
     } else if cursor.eat("SNAPSHOT") {
         snapshot(cursor)?
+    } else if cursor.eat("VERIFY") {
+        crate::verify::show(cursor)?
     } else {
         return Ok(None);
     }))

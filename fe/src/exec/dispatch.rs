@@ -5,8 +5,8 @@ use super::context::Context;
 use super::session::Session;
 use super::show::{alterations, dynamic, frontends, nodes, server, sizes, tables, tablets, transactions};
 use super::{
-    account, backup, cluster, ddl, delete, filter, help, insert, names, node_config, privilege, query, recycle_bin,
-    repository, restore, schedule, settings, show, variables, view,
+    account, backup, cluster, ddl, delete, filter, global, help, insert, names, node_config, privilege, query,
+    recycle_bin, repository, restore, schedule, settings, show, variables, verify, view,
 };
 use coffer_fe_meta::account::Rights;
 use coffer_fe_meta::error::{Error, Result, database_denied};
@@ -46,6 +46,12 @@ async fn run_backup(context: &Context, session: &Session, statement: BackupState
         BackupStatement::DropSnapshot(drop) => backup::drop_snapshot(context, drop).await,
         BackupStatement::AlterSnapshot(alter) => backup::alter_snapshot(context, &alter).await,
         BackupStatement::Prune { repository } => backup::prune_repository(context, &repository, false).await,
+        BackupStatement::BackupGlobal(backup) => global::backup(context, &backup).await,
+        BackupStatement::RestoreGlobal(restore) => global::restore(context, session, &restore, false).await,
+        BackupStatement::ExplainRestoreGlobal(restore) => global::restore(context, session, &restore, true).await,
+        BackupStatement::Verify(job) => verify::submit(context, &job).await,
+        BackupStatement::CancelVerify { repository, job } => verify::cancel(context, repository.as_deref(), job).await,
+        BackupStatement::ShowVerify { repository, filter } => verify::show(context, repository.as_deref(), &filter),
         BackupStatement::ExplainBackup(backup) => backup::explain_backup(context, session, &backup).await,
         BackupStatement::ExplainRestore(restore) => restore::explain_snapshot(context, session, &restore).await,
         BackupStatement::ExplainRestoreDatabase(restore) => restore::explain_database(context, session, &restore).await,

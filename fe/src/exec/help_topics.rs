@@ -7,7 +7,7 @@ macro_rules! files {
 }
 
 /// Every file of `docs/sql`.
-pub(super) static FILES: [&str; 105] = files![
+pub(super) static FILES: [&str; 111] = files![
     "admin-clean-trash",
     "admin-set-backend-config",
     "admin-set-broker-config",
@@ -31,10 +31,12 @@ pub(super) static FILES: [&str; 105] = files![
     "alter-table",
     "alter-user",
     "backup",
+    "backup-global-snapshot",
     "begin",
     "cancel-backup",
     "cancel-decommission-backend",
     "cancel-restore",
+    "cancel-verify",
     "create-backup-schedule",
     "create-database",
     "create-repository",
@@ -64,7 +66,9 @@ pub(super) static FILES: [&str; 105] = files![
     "pause-backup-schedule",
     "prune-repository",
     "recover",
+    "repair-snapshot",
     "restore",
+    "restore-global-snapshot",
     "resume-backup-schedule",
     "revoke",
     "run-backup-schedule",
@@ -108,9 +112,11 @@ pub(super) static FILES: [&str; 105] = files![
     "show-tablets",
     "show-transaction",
     "show-variables",
+    "show-verify",
     "show-view",
     "show-warnings",
     "stream-load",
     "truncate-table",
     "use",
+    "verify",
 ];

@@ -5,7 +5,7 @@
 //!
 //! Modules, bottom to top: `answer`, `session`, `processes`, `names`, `variables` |
 //! `filter`, `dynamic` | `context` | `privilege` | `account`, `settings`, `help`, `ddl`, `cluster`, `delete`, `insert`,
-//! `query`, `repository`, `backup`, `restore`, `view`, `recycle_bin` | `show`, `purge` | `dispatch`. The scheduler of `dynamic`
+//! `query`, `repository`, `backup`, `restore`, `global`, `verify`, `view`, `recycle_bin` | `show`, `purge` | `dispatch`. The scheduler of `dynamic`
 //! stands above `ddl`.
 
 mod account;
@@ -18,6 +18,7 @@ mod delete;
 mod dispatch;
 pub mod dynamic;
 pub mod filter;
+mod global;
 pub mod help;
 mod help_topics;
 pub mod insert;
@@ -37,6 +38,7 @@ pub mod session;
 pub mod settings;
 pub mod show;
 pub mod variables;
+mod verify;
 mod view;
 
 pub use coffer_fe_schema::placement;

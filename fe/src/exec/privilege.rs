@@ -79,6 +79,12 @@ fn need_of_backup(statement: &BackupStatement) -> Need<'_> {
         | BackupStatement::ExplainRestore(_)
         | BackupStatement::ExplainRestoreDatabase(_)
         | BackupStatement::ExplainPrune { .. }
+        | BackupStatement::BackupGlobal(_)
+        | BackupStatement::RestoreGlobal(_)
+        | BackupStatement::ExplainRestoreGlobal(_)
+        | BackupStatement::Verify(_)
+        | BackupStatement::CancelVerify { .. }
+        | BackupStatement::ShowVerify { .. }
         | BackupStatement::ShowBackup { .. }
         | BackupStatement::ShowRestore { .. }
         | BackupStatement::ShowSnapshot { .. } => Need::Global(&[Admin]),

@@ -71,6 +71,12 @@ fn of_backup(statement: &BackupStatement) -> Place {
         | BackupStatement::ExplainRestore(_)
         | BackupStatement::ExplainRestoreDatabase(_)
         | BackupStatement::ExplainPrune { .. }
+        | BackupStatement::BackupGlobal(_)
+        | BackupStatement::RestoreGlobal(_)
+        | BackupStatement::ExplainRestoreGlobal(_)
+        | BackupStatement::Verify(_)
+        | BackupStatement::CancelVerify { .. }
+        | BackupStatement::ShowVerify { .. }
         | BackupStatement::ShowBackup { .. }
         | BackupStatement::ShowRestore { .. }
         | BackupStatement::ShowSnapshot { .. } => Place::Leader,

@@ -20,3 +20,5 @@ mod restore_options;
 mod s3;
 mod schedules;
 mod shared_location;
+mod total_loss;
+mod verify;

@@ -368,7 +368,7 @@ async fn what_cannot_be_restored_is_refused_at_once_and_names_the_difference() -
     sql.run(&table("buckets.a", "k INT, v INT", PARTITIONS, "").replace("BUCKETS 2", "BUCKETS 3")).await?;
     let other = "2001-01-01-00-00-00";
     for (what, at, properties, text) in [
-        ("nowhere.s FROM r", &*timestamp, &[][..], "Unknown database 'nowhere'"),
+        ("information_schema.s FROM r", &*timestamp, &[][..], "information_schema"),
         ("d.s FROM nothing", &timestamp, &[], "Repository nothing does not exist"),
         ("d.x FROM r", &timestamp, &[], "Failed to get info of snapshot 'x' because"),
         ("d.s FROM r", other, &[], "Maybe specified wrong backup timestamp"),

@@ -145,7 +145,7 @@ async fn retention_spares_held_and_manual_snapshots_and_follows_the_database() -
     let page = get(cluster.frontend(), "/metrics").await?.1;
     assert!(page.contains("coffer_fe_backup_schedule_failed{schedule=\"s\"} 1"), "{page}");
     sql.run("CREATE DATABASE e").await?;
-    assert!(run(&cluster).await?.get("LastError").contains("recreated"));
+    assert!(run(&cluster).await?.get("LastError").contains("is empty"));
     assert_eq!(restored_keys(&mut sql, &newest).await?, 2);
     create_database(&mut sql, "e", 1).await?;
     let kept = BTreeSet::from(["s_d_manual".to_owned(), held, back_up(&cluster).await?]);
@@ -160,7 +160,7 @@ async fn retention_spares_held_and_manual_snapshots_and_follows_the_database() -
     back_up(&cluster).await?;
     let all = snapshots(&mut sql).await?;
     assert!(all.is_superset(&kept), "{all:?}");
-    assert_eq!(all.difference(&kept).map(|label| &label[..4]).collect::<Vec<_>>(), ["s_e_", "s_f_"]);
+    assert_eq!(all.difference(&kept).map(|label| &label[..4]).collect::<Vec<_>>(), ["s__g", "s_e_", "s_f_"]);
     Ok(())
 }
 

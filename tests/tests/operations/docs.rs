@@ -100,7 +100,13 @@ async fn run(cluster: &Cluster, root: &mut Sql, (fence, statement): (&str, &str)
         }
         None => root.run(&statement).await?,
     }
-    for kind in ["BACKUP", "RESTORE"].iter().filter(|kind| statement.starts_with(*kind)) {
+    if statement.starts_with("VERIFY") || statement.starts_with("REPAIR") {
+        let end = root.job_finished("SHOW VERIFY").await?;
+        anyhow::ensure!(end.get("Status") == "[OK]", "{statement}: {end:?}");
+    }
+    for kind in
+        ["BACKUP", "RESTORE"].iter().filter(|kind| statement.starts_with(*kind) && !statement.contains(" GLOBAL "))
+    {
         let end = root.job_end(&format!("SHOW {kind} FROM shop")).await?;
         anyhow::ensure!(end.get("State") == "FINISHED", "{statement}: {end:?}");
     }
@@ -233,6 +239,8 @@ async fn the_list_of_metrics_is_the_list_of_metrics() -> Outcome {
     world(&cluster, &mut root).await?;
     root.run("SELECT * FROM shop.sales").await?;
     root.run("CREATE BACKUP SCHEDULE weekly FOR DATABASE shop TO safe EVERY 1 WEEK").await?;
+    root.run("VERIFY REPOSITORY safe").await?;
+    root.job_finished("SHOW VERIFY").await?;
     shell(
         &cluster,
         "curl -sS --location-trusted -u root: -T sales.csv -H 'column_separator:|' http://127.0.0.1:8030/api/shop/sales/_stream_load",
@@ -333,7 +341,7 @@ async fn prometheus_reaches_all_three_processes_with_the_token() -> Outcome {
 fn tests_that_pages_name_exist() -> Outcome {
     let root = coffer_tests::crate_dir().join("..");
     let read = |path: &str| std::fs::read_to_string(root.join(path)).with_context(|| path.to_owned());
-    let legend = std::fs::read_to_string(docs().join("backup-restore.md"))?;
+    let legend = read("tests/COVERAGE.md")?;
     // "`path` (*name*)"
     let mut short: BTreeMap<&str, &str> = BTreeMap::new();
     for (before, name) in legend.split("(*").zip(legend.split("(*").skip(1)) {
@@ -342,8 +350,7 @@ fn tests_that_pages_name_exist() -> Outcome {
     }
     anyhow::ensure!(short.len() >= 7, "{:?}", short.keys());
     let mut named = 0;
-    for page in ["backup-restore.md", "known-pains.md"] {
-        let text = std::fs::read_to_string(docs().join(page))?;
+    for (page, text) in [("tests/COVERAGE.md", &legend)] {
         let pieces: Vec<&str> = text.split('`').collect();
         // Of "`path` `test`, `test`" or "name `test`, `test`", until the text speaks of something else.
         let mut code: Option<String> = None;

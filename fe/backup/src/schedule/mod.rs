@@ -4,6 +4,7 @@
 pub mod planner;
 pub mod properties;
 pub mod retention;
+pub mod rotation;
 pub mod statement;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 //! Decides what the leader does next for its schedules. A new leader starts with an empty [`Planner`].
 
+use super::rotation;
 use super::timing::next_slot;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::state::State;
@@ -46,6 +47,8 @@ pub enum Step {
         /// The newest pending success. A newer one makes a new task, which has no backoff.
         sequence: u64,
     },
+    /// Start the next turn of continuous verification.
+    Verify,
 }
 
 #[derive(Debug, Default)]
@@ -72,6 +75,7 @@ impl Planner {
                 let newest = schedule.pending_retention().map(|(_, success)| success.sequence).max();
                 tasks.extend(newest.map(|sequence| task(Step::Retain { sequence })));
             }
+            tasks.extend(rotation::is_due(state, schedule).then(|| task(Step::Verify)));
             // Advance first, so that a due slot merges with a run that is already queued.
             if let Some(step) = advance(schedule, now_ms) {
                 tasks.push(task(step));
@@ -100,7 +104,7 @@ impl Planner {
             return;
         }
         let longest = match task.step {
-            Step::Advance { .. } | Step::Start { .. } => MAX_SUBMIT_RETRY_MS,
+            Step::Advance { .. } | Step::Start { .. } | Step::Verify => MAX_SUBMIT_RETRY_MS,
             Step::Retain { .. } => MAX_RETENTION_RETRY_MS,
         };
         let retry = self.retries.entry(task).or_default();
@@ -121,7 +125,7 @@ impl Planner {
         if runs.is_empty() {
             return runs;
         }
-        let databases = state.active_jobs().filter_map(|job| state.databases.get(&job.database()));
+        let databases = state.active_jobs().filter_map(|job| state.databases.get(&job.database()?));
         let mut busy: BTreeSet<String> = databases.map(|database| database.name.clone()).collect();
         let mut jobs: BTreeMap<String, usize> = BTreeMap::new();
         for run in state.backups.values().filter(|job| !job.state.is_over()).filter_map(|job| job.schedule.as_ref()) {

@@ -3,7 +3,7 @@
 use super::retention::{Period, Policy};
 use super::timing::interval_s;
 use crate::submit::backup::properties::timeout;
-use coffer_fe_meta::catalog::schedule::{TIME_ZONE, Target};
+use coffer_fe_meta::catalog::schedule::{TIME_ZONE, Target, VERIFY_EVERY};
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_sql::ast::Properties;
 
@@ -13,10 +13,11 @@ const MAX_COUNT: u64 = 100_000;
 const MAX_VALUE_BYTES: usize = 64;
 /// A full backup may come 1% early, up to this much, so that start-up jitter does not postpone it by a whole slot.
 const MAX_FULL_EARLY_MS: u64 = 600_000;
-const KEYS: [&str; 10] = [
+const KEYS: [&str; 11] = [
     TIME_ZONE,
     "type",
     "full_every",
+    VERIFY_EVERY,
     "timeout",
     "keep_last",
     "keep_hourly",
@@ -39,6 +40,8 @@ pub struct Options {
     pub policy: Policy,
     /// The timeout of each job, if set.
     pub timeout_s: Option<u64>,
+    /// Continuous verification reads every byte once in this period.
+    pub verify_every_ms: Option<u64>,
     always_full: bool,
     full_every: Option<FullEvery>,
 }
@@ -76,6 +79,7 @@ impl Options {
             "type" if value.eq_ignore_ascii_case("incremental") => self.always_full = false,
             "type" => return Err(Error::invalid("use incremental or full")),
             "full_every" => self.full_every = Some(full_every(value)?),
+            VERIFY_EVERY => self.verify_every_ms = Some(duration_ms(value)?),
             "timeout" => self.timeout_s = Some(timeout(Some(value.to_owned()), 0)?),
             "keep_last" => self.policy.push((Period::Run, count(value)?)),
             "keep_hourly" => self.policy.push((Period::Hour, count(value)?)),
@@ -126,12 +130,18 @@ fn count(value: &str) -> Result<u64> {
 }
 
 fn full_every(value: &str) -> Result<FullEvery> {
-    let Some(at) = value.find(|c: char| !c.is_ascii_digit()) else { return count(value).map(FullEvery::Runs) };
-    let (number, unit) = value.split_at(at);
-    let number =
-        number.parse::<u64>().map_err(|_| Error::invalid("use a number of runs or a duration such as 7 DAY"))?;
-    if unit.trim().eq_ignore_ascii_case("m") {
+    if value.bytes().all(|byte| byte.is_ascii_digit()) {
+        return count(value).map(FullEvery::Runs);
+    }
+    duration_ms(value).map(FullEvery::Millis)
+}
+
+fn duration_ms(value: &str) -> Result<u64> {
+    let parts = value.find(|c: char| !c.is_ascii_digit()).map(|at| value.split_at(at));
+    let parts = parts.and_then(|(number, unit)| Some((number.parse::<u64>().ok()?, unit.trim())));
+    let (number, unit) = parts.ok_or_else(|| Error::invalid("use a duration such as 7 DAY"))?;
+    if unit.eq_ignore_ascii_case("m") {
         return Err(Error::invalid("this unit could mean minutes or months; use MINUTE, or 30 DAY"));
     }
-    Ok(FullEvery::Millis(interval_s(number, unit.trim())? * 1_000))
+    Ok(interval_s(number, unit)? * 1_000)
 }

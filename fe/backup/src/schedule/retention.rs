@@ -30,16 +30,19 @@ pub enum Period {
 /// Each rule keeps the newest snapshot in so many periods. An empty policy keeps everything.
 pub type Policy = Vec<(Period, u64)>;
 
-/// An intact snapshot of the schedule.
+/// A complete snapshot of the schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
     id: SnapshotId,
     sequence: u64,
     time_ms: u64,
     held: bool,
+    /// Whether a verification found damage in it.
+    damaged: bool,
+    has_rows: bool,
 }
 
-/// The schedule's intact snapshots by the current name of their database, newest first.
+/// The schedule's complete and readable snapshots by the current name of their database, newest first.
 pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeMap<String, Vec<Candidate>> {
     let mut all: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
     for one in listed {
@@ -48,8 +51,15 @@ pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeM
         let Some(tag) = summary.schedule.filter(|tag| tag.id == schedule.id) else { continue };
         let current = state.databases.get(&DbId(summary.database_id)).map(|database| &database.name);
         let database = schedule.spec.database.as_ref().or(current).cloned().unwrap_or(summary.database);
-        let candidate =
-            Candidate { id: summary.id, sequence: tag.sequence, time_ms: summary.backup_time_ms, held: one.held };
+        let has_rows = summary.new_bytes + summary.reused_bytes > 0;
+        let candidate = Candidate {
+            has_rows,
+            id: summary.id,
+            sequence: tag.sequence,
+            time_ms: summary.backup_time_ms,
+            held: one.held,
+            damaged: one.health.damage().is_some(),
+        };
         all.entry(database).or_default().push(candidate);
     }
     for candidates in all.values_mut() {
@@ -58,7 +68,8 @@ pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeM
     all
 }
 
-/// The snapshots of one [`series`] to remove after `success`, oldest first. Fails unless that snapshot is in the series.
+/// The snapshots of one [`series`] to remove after `success`, oldest first. Fails unless that snapshot is in the series
+/// and has no known damage.
 pub fn expired(
     series: &[Candidate],
     success: &Success,
@@ -66,7 +77,7 @@ pub fn expired(
     zone: &str,
 ) -> Result<Vec<SnapshotId>> {
     let newest = series.iter().position(|one| one.sequence == success.sequence && one.id.label() == success.label);
-    let newest = newest.ok_or_else(|| {
+    let newest = newest.filter(|at| !series[*at].damaged).ok_or_else(|| {
         Error::not_found(format!(
             "the newest snapshot '{}' is missing or damaged, so older ones were kept; use RUN BACKUP SCHEDULE",
             success.label
@@ -75,13 +86,19 @@ pub fn expired(
     let series = &series[newest..];
     let mut keep: Vec<bool> =
         series.iter().map(|one| policy.is_empty() || one.held || one.sequence == success.sequence).collect();
+    // An emptied database keeps its last rows.
+    if let Some(last) = series.iter().position(|one| one.has_rows && !one.damaged) {
+        keep[last] = true;
+    }
     for &(period, count) in policy {
         let mut seen = BTreeSet::new();
         for (one, kept) in series.iter().zip(keep.iter_mut()) {
             if seen.len() as u64 >= count {
                 break;
             }
-            *kept |= period_of(one, period, zone).is_none_or(|key| seen.insert(key));
+            // A damaged snapshot stays as long as an intact one would, but takes no other's place.
+            let is_first = |key| if one.damaged { !seen.contains(&key) } else { seen.insert(key) };
+            *kept |= period_of(one, period, zone).is_none_or(is_first);
         }
     }
     Ok(series.iter().zip(keep).rev().filter(|(_, kept)| !*kept).map(|(one, _)| one.id.clone()).collect())

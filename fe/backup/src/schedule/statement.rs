@@ -8,6 +8,7 @@ use coffer_fe_meta::limits::MAX_TEXT_BYTES;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::quoted;
 use coffer_fe_sql::ast::{Backup, Objects, Properties, ScheduleTiming, ScheduleUnit, TableRef};
+use coffer_repo::ScheduleTag;
 use coffer_repo::layout::timestamp_text;
 use coffer_table::name::is_name_char;
 
@@ -90,6 +91,12 @@ pub fn backup(state: &State, schedule: &Schedule, database: &str, now_ms: u64, n
         objects: objects(&spec.selection),
         properties,
     }))
+}
+
+/// The label and tag of a run's global snapshot.
+pub fn global(schedule: &Schedule, now_ms: u64, nonce: u32) -> (String, ScheduleTag) {
+    let (id, name, sequence) = (schedule.id.clone(), schedule.spec.name.clone(), now_ms.max(schedule.sequence + 1));
+    (label(&name, "_global", now_ms, nonce), ScheduleTag { id, name, sequence })
 }
 
 pub(super) fn label(schedule: &str, database: &str, now_ms: u64, nonce: u32) -> String {

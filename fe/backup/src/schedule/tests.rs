@@ -79,6 +79,13 @@ fn proposal(state: &State, task: &Task, now_ms: u64) -> Command {
     let change = match task.step.clone() {
         Step::Advance { revision, fire } => ScheduleChange::Advance { revision, fire },
         Step::Retain { sequence } => ScheduleChange::Retained { sequences: vec![sequence], error: None, retry: false },
+        Step::Verify => {
+            let spec = super::rotation::next_turn(record(state), now_ms, 600).unwrap();
+            return Command::Verify { change: coffer_fe_meta::command::VerifyChange::Create(spec), now_ms };
+        }
+        Step::Start { database, ticket } if database == coffer_fe_meta::catalog::schedule::GLOBAL => {
+            ScheduleChange::GlobalDone { ticket, label: "global".to_owned(), sequence: now_ms }
+        }
         Step::Start { database, ticket } => {
             let backup = serde_json::json!({
                 "db": state.database(&database).unwrap().id, "repository": record(state).spec.repository,
@@ -247,6 +254,34 @@ fn a_failed_submit_backs_off_and_lets_other_databases_run() {
     assert_eq!(planner.plan(&state, 0, 1_000), [failing]);
 }
 
+#[test]
+fn verification_turns_cover_all_positions_once_per_period_and_a_cancelled_one_is_repeated() {
+    use coffer_fe_meta::catalog::verify::{Checkpoint, Share, VerifyResult};
+    use coffer_fe_meta::command::VerifyChange;
+    let (mut state, mut next, mut completed) = (cluster(0), 0, Vec::new());
+    apply(&mut state, &command(ScheduleChange::Alter { timing: None, properties: property("verify_every", "4h") }, 0));
+    for slot in 1..=12 {
+        assert_eq!(lead(&mut state, slot * HOUR), 1);
+        let job = state.verifications.values().next_back().unwrap().clone();
+        let Share::Turn { first, last, .. } = job.spec.share else { panic!("{job:?}") };
+        assert_eq!(first, next, "slot {slot}");
+        if slot == 6 {
+            end_jobs(&mut state);
+            assert!(record(&state).has_failed());
+            continue;
+        }
+        let checkpoint = Checkpoint { committed_ms: slot, ..Checkpoint::default() };
+        let finish = VerifyChange::Finish { job: job.id, result: VerifyResult::default() };
+        for change in [VerifyChange::Checkpoint { job: job.id, checkpoint }, finish] {
+            apply(&mut state, &Command::Verify { change, now_ms: slot * HOUR }).into_result().unwrap();
+        }
+        assert!(!record(&state).has_failed());
+        completed.extend(state.verifications[&job.id].completed_cycle().map(|cycle| (cycle.committed_ms, slot)));
+        next = last.wrapping_add(1);
+    }
+    assert_eq!(completed, [(1, 4), (5, 8), (9, 12)]);
+}
+
 /// A snapshot of `d0` whose label is its sequence number.
 fn snapshot(sequence: u64, time_ms: u64) -> Listed {
     let (label, timestamp) = (sequence.to_string(), timestamp_text(time_ms));
@@ -262,9 +297,10 @@ fn snapshot(sequence: u64, time_ms: u64) -> Listed {
         reused_bytes: 0,
         schedule: Some(ScheduleTag { id: "id".to_owned(), name: "s".to_owned(), sequence }),
         partial: false,
+        database_properties: Default::default(),
     };
     let entry = SnapshotEntry { label, timestamp, status: SnapshotStatus::Complete };
-    Listed { entry, summary: Some(summary), damage: None, held: false }
+    Listed { entry, summary: Some(summary), damage: None, held: false, health: Default::default() }
 }
 
 fn expired(listed: &[Listed], sequence: u64, policy: &[(Period, u64)], zone: &str) -> Result<Vec<u64>> {
@@ -316,6 +352,19 @@ fn retention_expires_only_its_own_older_snapshots_after_an_intact_one() {
     for unusable in [4, 9] {
         assert!(expired(&listed, unusable, &[(Period::Run, 1)], "UTC").is_err());
     }
+}
+
+#[test]
+fn empty_and_damaged_snapshots_do_not_push_out_good_ones() {
+    let mut listed: Vec<Listed> = (0..6).map(|sequence| snapshot(sequence, DAY)).collect();
+    let gone = |listed: &[Listed]| expired(listed, 5, &[(Period::Run, 2)], "UTC");
+    listed[..3].iter_mut().for_each(|one| one.summary.as_mut().unwrap().reused_bytes = 1);
+    assert_eq!(gone(&listed).unwrap(), [0, 1, 3]);
+    listed[2].health.data_damage = Some("a pack is damaged".to_owned());
+    listed[4].health.metadata_damage = Some("a manifest is damaged".to_owned());
+    assert_eq!(gone(&listed).unwrap(), [0, 2]);
+    listed[5].health = listed[2].health.clone();
+    assert!(gone(&listed).unwrap_err().message().contains("older ones were kept"));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::runner::Runner;
 use crate::action::{Action, Event, Key};
 use crate::cluster_status::{Facts, Health};
 use crate::runtime_state::Memory;
-use crate::{backup, restore, snapshot};
+use crate::{backup, restore, snapshot, verify};
 use coffer_fe_cluster::backends::Presence;
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, RestoreState, Sweep, UploadPart};
 use coffer_fe_meta::command::{Command, RestoreStep};
@@ -92,7 +92,8 @@ fn drive_one(
     token: &CancellationToken,
     shutdown: &Shutdown,
 ) -> tokio::task::JoinHandle<()> {
-    let runner = Runner { clock: Clock::start(), leasing: Default::default(), ..runner.clone() };
+    let (leasing, verification) = Default::default();
+    let runner = Runner { clock: Clock::start(), leasing, verification, ..runner.clone() };
     let (driver, token) = (Driver::new(runner.clone(), job), token.clone());
     let (board, contents) = (runner.board.clone(), runner.contents.clone());
     shutdown.spawn(async move {
@@ -139,6 +140,7 @@ fn stamp(state: &State, job: JobId) -> Option<Stamp> {
             };
             Some((job.state.step(), done + job.moves.len(), job.cleaned))
         }
+        JobRef::Verify(job) => Some((job.state as u8, 0, job.is_over())),
     }
 }
 
@@ -250,6 +252,7 @@ impl Driver {
                         .then(|| self.memory.downloaded.values().sum());
                     (restore::plan(job, &self.memory, facts), moved)
                 }
+                JobRef::Verify(job) => (verify::plan(job, &self.memory, facts), None),
             };
             self.runner.board.publish(self.job, &self.memory, moved);
             Some((actions, stamp(state, self.job)?))

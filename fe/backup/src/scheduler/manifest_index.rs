@@ -6,8 +6,8 @@
 
 use coffer_proto::ids::{JobId, TabletId};
 use coffer_repo::{Repository, SnapshotId};
-use coffer_stdx::{Error, Result};
-use futures::future::try_join_all;
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::future::join_all;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
@@ -17,8 +17,14 @@ pub(crate) const FEW_PARTS: usize = 8;
 /// Parts read at a time.
 const READS: usize = 4;
 
-/// Part number by tablet.
-pub(crate) type Index = HashMap<TabletId, u32>;
+/// What the parts of a snapshot list.
+#[derive(Debug, Default)]
+pub(crate) struct Index {
+    /// Part number by tablet.
+    parts: HashMap<TabletId, u32>,
+    /// Why a part could not be read. That matters only to the tablets that no other part lists.
+    damage: Option<Error>,
+}
 
 /// The contents of the snapshots that running restores read.
 #[derive(Clone, Debug, Default)]
@@ -56,11 +62,22 @@ impl Contents {
 }
 
 async fn read(repository: &Repository, snapshot: &SnapshotId, names: &[String]) -> Result<Index> {
-    let mut index = Index::new();
+    let mut index = Index::default();
     let numbered: Vec<(u32, &String)> = (0..).zip(names).collect();
     for some in numbered.chunks(READS) {
         let reads = some.iter().map(|(number, name)| read_part(repository, snapshot, name, *number));
-        index.extend(try_join_all(reads).await?.into_iter().flatten());
+        for part in join_all(reads).await {
+            match part {
+                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
+                    index.damage = Some(error);
+                }
+                part => index.parts.extend(part?),
+            }
+        }
+    }
+    if index.damage.is_some() {
+        // Every part is missing from an unmounted file system, and this index is kept.
+        repository.check_there().await?;
     }
     Ok(index)
 }
@@ -82,8 +99,8 @@ async fn read_part(
 fn pick(index: &Index, names: &[String], tablets: impl Iterator<Item = TabletId>) -> Result<Vec<String>> {
     let mut wanted = BTreeSet::new();
     for tablet in tablets {
-        let part = index.get(&tablet);
-        wanted.insert(*part.ok_or_else(|| Error::corrupt(format!("no manifest of the snapshot has tablet {tablet}")))?);
+        let unlisted = || Error::corrupt(format!("no manifest of the snapshot has tablet {tablet}"));
+        wanted.insert(*index.parts.get(&tablet).ok_or_else(|| index.damage.clone().unwrap_or_else(unlisted))?);
     }
     Ok(wanted.into_iter().filter_map(|part| names.get(part as usize).cloned()).collect())
 }
@@ -98,7 +115,7 @@ mod tests {
 
     #[test]
     fn only_the_parts_with_the_tablets_are_picked() {
-        let index = Index::from([(TabletId(1), 0), (TabletId(2), 1), (TabletId(3), 1)]);
+        let index = Index { parts: [(TabletId(1), 0), (TabletId(2), 1), (TabletId(3), 1)].into(), damage: None };
         let pick = |ids: &[u64]| pick(&index, &names(2), ids.iter().copied().map(TabletId));
         assert_eq!(pick(&[2, 3]).unwrap(), ["m1"]);
         assert_eq!(pick(&[3, 1]).unwrap(), ["m0", "m1"]);

@@ -5,6 +5,7 @@
 
 mod commit;
 mod leasing;
+mod verify;
 
 use super::clock::Clock;
 use super::manifest_index::Contents;
@@ -13,6 +14,7 @@ use crate::progress::ProgressBoard;
 use crate::retry_policy::with_new_keys;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::protection;
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart, RestoreJob};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Counts;
@@ -44,6 +46,8 @@ pub(crate) struct Runner {
     pub(crate) contents: Contents,
     /// Belongs to one job.
     pub(crate) leasing: Arc<Leasing>,
+    /// Belongs to one job.
+    pub(crate) verification: Arc<verify::Verification>,
     pub(crate) lease_attempts: LeaseAttempts,
     pub(crate) clock: Clock,
 }
@@ -81,9 +85,14 @@ impl Runner {
                 self.send(job, (task.key, backend), id, work).await.map(|_| Fact::Done)
             }
             (Key::Meta, _) => within(self.write_meta(job)).await.map(Fact::Meta),
+            // Locking takes two requests per pack, so only the job's timeout bounds it.
+            (Key::Info, _) if self.locks(job) => self.write_info(job).await.map(|()| Fact::Done),
             (Key::Info, _) => within(self.write_info(job)).await.map(|_| Fact::Done),
             (Key::Leftovers, _) => within(self.remove_leftovers(job)).await.map(|()| Fact::Done),
-            (Key::Upload(_) | Key::Download(_), None) => Err(Error::bug("a task for no backend")),
+            (Key::Inventory(from), _) => self.inventory(job, from).await,
+            (Key::Check(batch), Some(backend)) => self.check(job, backend, batch).await,
+            (Key::Conclude, _) => self.conclude(job).await,
+            (Key::Upload(_) | Key::Download(_) | Key::Check(_), None) => Err(Error::bug("a task for no backend")),
         }
     }
 
@@ -106,6 +115,10 @@ impl Runner {
         })
     }
 
+    fn locks(&self, job: JobId) -> bool {
+        self.properties(job).is_some_and(|properties| properties.contains_key(protection::LOCK_RETENTION))
+    }
+
     fn backup(&self, job: JobId) -> Result<BackupJob> {
         self.meta.view(|state| state.backups.get(&job).cloned()).ok_or_else(|| gone(job))
     }
@@ -121,7 +134,7 @@ impl Runner {
         repository: RepositoryId,
         backend: Option<BackendId>,
     ) -> Result<(v1::StorageSpec, String)> {
-        let part = if let Key::Upload(part) | Key::Download(part) = key { part } else { 0 };
+        let part = if let Key::Upload(part) | Key::Download(part) | Key::Check(part) = key { part } else { 0 };
         self.meta.view(|state| {
             let found = state.repositories.get(&repository);
             let found = found.ok_or_else(|| Error::not_found(format!("Repository {repository} does not exist")))?;
@@ -140,13 +153,16 @@ impl Runner {
         // A leader that was frozen must not write by what it remembers; brokers refuse it when it freezes after this.
         self.meta.barrier().await?;
         spec.leader = Some(self.meta.mark()?);
-        let store = coffer_store::open_aside(&spec, &access).await?;
+        let (store, credential) = protection::connect(&spec, &access).await?;
+        let known = self.meta.view(|state| state.repositories.get(&repository).cloned());
+        let known = known.ok_or_else(|| Error::not_found(format!("Repository {repository} does not exist")))?;
         let opened = match task.1 {
             // A job waits until its timeout; a clean-up has none.
-            Key::Leftovers => Repository::open(store, &name).await,
-            _ => Repository::reopen(store, &name).await,
+            Key::Leftovers => Repository::open_with(store, &name, &credential).await,
+            _ => Repository::reopen_with(store, &name, &credential).await,
         };
-        Ok(opened?.listing_by_folder(spec.location.starts_with("hdfs:")))
+        let opened = opened?.with_object_lock(protection::object_lock(&known.properties)?);
+        Ok(opened.listing_by_folder(known.location.starts_with("hdfs:")))
     }
 
     async fn snapshot(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
@@ -301,6 +317,7 @@ fn unexpected(backend: BackendId, task: &str, output: Option<&Output>) -> Error 
         Some(Output::Uploaded(_)) => "Uploaded",
         Some(Output::Downloaded(_)) => "Downloaded",
         Some(Output::Estimated(_)) => "Estimated",
+        Some(Output::PacksChecked(_)) => "PacksChecked",
     };
     Error::bug(format!("backend {backend} answered {task} with {what}"))
 }

@@ -41,7 +41,7 @@ pub(super) fn drop_database(state: &mut State, db: DbId) -> Result<Outcome> {
     state.databases.remove(&db);
     forget_all_of(state, db, None);
     state.transactions.retain(|_, transaction| transaction.db != db);
-    state.remove_jobs(|job| job.database() == db && job.is_done());
+    state.remove_jobs(|job| job.database() == Some(db) && job.is_done());
     Ok(Outcome::Done)
 }
 

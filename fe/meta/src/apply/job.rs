@@ -1,9 +1,10 @@
-//! Backup jobs, and what both kinds of job share: cancel, clean up, history.
+//! Backup jobs, and what all kinds of job share: cancel, clean up, history.
 //!
 //! A job keeps its tables (and with them its claim on tablets) until it is cleaned up.
 
 use crate::catalog::job::{BackupJob, BackupState, JobError, JobTimes, ManifestPart, RestoreState, Sweep};
 use crate::catalog::table::Table;
+use crate::catalog::verify::VerifyState;
 use crate::catalog::view::View;
 use crate::command::{Counts, NewBackup, Outcome};
 use crate::error::{self, Error, Result};
@@ -39,6 +40,8 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
     let chosen = tables.iter().map(count).sum::<usize>() + views.len();
     let all = database.tables.values().map(count).sum::<usize>() + database.views.len();
     let (db_name, repository_name) = (database.name.clone(), repository.name.clone());
+    let db_properties =
+        if state.rules >= feature_version::PROTECTION { database.properties.clone() } else { Default::default() };
     let objects = if new.objects.is_empty() {
         let names = tables.iter().map(|table| &table.name).chain(views.iter().map(|view| &view.name));
         names.map(|name| (name.clone(), Vec::new())).collect()
@@ -70,6 +73,7 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
         metadata_only: new.metadata_only,
         incremental: new.incremental,
         partial: state.rules >= feature_version::INCREMENTAL && chosen < all,
+        db_properties,
         reused: 0,
         warnings: new.warnings.clone(),
         sweep: Sweep::No,
@@ -188,6 +192,7 @@ pub(super) fn used(state: &mut State, id: JobId, used_ms: u64) -> Result<Outcome
     let known = match job_mut(state, id)? {
         JobMut::Backup(job) => &mut job.used_ms,
         JobMut::Restore(job) => &mut job.used_ms,
+        JobMut::Verify(job) => &mut job.used_ms,
     };
     *known = used_ms.max(*known);
     Ok(Outcome::Done)
@@ -215,6 +220,13 @@ pub(super) fn cancel(state: &mut State, id: JobId, cause: &JobError, now_ms: u64
             job.state = RestoreState::Cancelled;
             (&mut job.times, &mut job.error)
         }
+        JobMut::Verify(job) => {
+            if job.is_over() {
+                return over(job.label(), job.state_name());
+            }
+            job.state = VerifyState::Cancelled;
+            (&mut job.times, &mut job.error)
+        }
     };
     times.finished = now_ms;
     error.get_or_insert_with(|| cause.clone());
@@ -239,7 +251,9 @@ pub(super) fn cleaned(state: &mut State, id: JobId) -> Result<Outcome> {
             job.views.clear();
             job.manifests.clear();
         }
+        JobMut::Verify(_) => {}
     }
+    let Some(db) = db else { return Ok(Outcome::Done) };
     if !state.databases.contains_key(&db) {
         state.remove_jobs(|job| job.id() == id && job.is_done());
     }
@@ -273,13 +287,13 @@ pub(super) fn sweep(state: &mut State, id: JobId) -> Result<Outcome> {
 /// whose repository may still have something of them stay too, up to a bound of their own.
 pub(super) fn forget_old_jobs(state: &mut State, db: DbId) {
     keep_newest(state, limits::MAX_SWEPT_JOBS_PER_DATABASE, |job| {
-        job.database() == db && job.is_cleaned() && !job.is_done()
+        job.database() == Some(db) && job.is_cleaned() && !job.is_done()
     });
-    keep_newest(state, limits::MAX_ENDED_JOBS_PER_DATABASE, |job| job.database() == db && job.is_done());
+    keep_newest(state, limits::MAX_ENDED_JOBS_PER_DATABASE, |job| job.database() == Some(db) && job.is_done());
 }
 
 /// Of the jobs that match, remove all but the newest `count`.
-fn keep_newest(state: &mut State, count: usize, matches: impl Fn(JobRef<'_>) -> bool) {
+pub(super) fn keep_newest(state: &mut State, count: usize, matches: impl Fn(JobRef<'_>) -> bool) {
     let mut old: Vec<JobId> = state.jobs().filter(|job| matches(*job)).map(JobRef::id).collect();
     old.sort_unstable();
     old.truncate(old.len().saturating_sub(count));

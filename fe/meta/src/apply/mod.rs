@@ -12,6 +12,7 @@ mod decommission;
 #[cfg(test)]
 mod fixtures;
 mod frontends;
+mod global;
 mod job;
 mod legacy;
 mod partition;
@@ -21,6 +22,7 @@ mod repository;
 mod restore;
 mod schedule;
 mod transaction;
+mod verify;
 mod view;
 
 use crate::command::{Command, Outcome};
@@ -114,12 +116,17 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::MoveReplicas { job, from, to } => restore::move_replicas(state, *job, *from, to),
         Command::JobTime { job, used_ms } => job::used(state, *job, *used_ms),
         Command::CancelJob { job, error, now_ms } => {
-            job::cancel(state, *job, error, *now_ms).inspect(|_| schedule::record_outcome(state, *job))
+            let outcome = job::cancel(state, *job, error, *now_ms)?;
+            schedule::record_outcome(state, *job);
+            verify::record_outcome(state, *job);
+            Ok(outcome)
         }
         Command::JobCleaned { job } => job::cleaned(state, *job),
         Command::PlanSweep { job, sweep } => job::plan_sweep(state, *job, *sweep),
         Command::Sweep { job } => job::sweep(state, *job),
         Command::Schedule { id, change, now_ms } => schedule::change(state, id, change, *now_ms),
+        Command::Verify { change, now_ms } => verify::change(state, change, *now_ms),
+        Command::RestoreGlobal { restore, now_ms } => global::restore(state, restore, *now_ms),
         Command::Define(definition) => define(state, definition),
         Command::Group(commands) => Ok(Outcome::Group(commands.iter().map(|command| apply(state, command)).collect())),
     }

@@ -63,7 +63,7 @@ pub(super) fn recycle_database(state: &mut State, db: DbId, now_ms: u64) -> Resu
     if let Some(database) = state.databases.remove(&db) {
         put(state, Dropped::Database(database), now_ms);
     }
-    state.remove_jobs(|job| job.database() == db && job.is_done());
+    state.remove_jobs(|job| job.database() == Some(db) && job.is_done());
     Ok(Outcome::Done)
 }
 

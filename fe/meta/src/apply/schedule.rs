@@ -2,9 +2,13 @@
 
 use super::job::create_backup;
 use crate::catalog::job::BackupState;
-use crate::catalog::schedule::{Failure, Schedule, ScheduleSpec, ScheduledRun, Success, TIME_ZONE, Target, Timing};
+use crate::catalog::schedule::{
+    Failure, GLOBAL, Schedule, ScheduleSpec, ScheduledRun, Success, TIME_ZONE, Target, Timing,
+};
+use crate::catalog::verify::Rotation;
 use crate::command::{NewBackup, Outcome, ScheduleChange};
 use crate::error::{self, Error, Result};
+use crate::feature_version;
 use crate::limits;
 use crate::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -12,7 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_ms: u64) -> Result<Outcome> {
     match change {
-        ScheduleChange::Create(spec) => create(state, id, spec, now_ms)?,
+        ScheduleChange::Create(spec) => {
+            spec.database.iter().try_for_each(|database| state.database(database).map(drop))?;
+            insert(state, id, spec, now_ms)?;
+        }
         ScheduleChange::Alter { timing, properties } => alter(revise(state, id)?, timing.as_ref(), properties, now_ms),
         ScheduleChange::Pause => {
             let schedule = revise(state, id)?;
@@ -40,14 +47,21 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             }
         }
         ScheduleChange::Start { ticket, backup } => return start(state, id, *ticket, backup),
+        ScheduleChange::GlobalDone { ticket, label, sequence } => {
+            let schedule = known(state, id)?;
+            queued(schedule, GLOBAL, *ticket)?.ticket = None;
+            schedule.sequence = schedule.sequence.max(*sequence);
+            let success = Success { had_tables: false, label: label.clone(), sequence: *sequence, finished_ms: now_ms };
+            record_success(schedule, GLOBAL, success);
+        }
         ScheduleChange::NotStarted { database, ticket, error, retry } => {
             let target = queued(known(state, id)?, database, *ticket)?;
-            target.error = error.as_deref().map(|message| failure(message, now_ms));
+            target.error = error.as_deref().map(|message| Failure::new(message, now_ms));
             target.ticket = retry.then_some(*ticket);
         }
         ScheduleChange::Retained { sequences, error, retry } => {
             let schedule = known(state, id)?;
-            schedule.retention_error = error.as_deref().map(|message| failure(message, now_ms));
+            schedule.retention_error = error.as_deref().map(|message| Failure::new(message, now_ms));
             for target in schedule.targets.values_mut() {
                 if target.success.as_ref().is_some_and(|success| sequences.binary_search(&success.sequence).is_ok()) {
                     target.retention_pending &= *retry;
@@ -58,7 +72,8 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
     Ok(Outcome::Done)
 }
 
-fn create(state: &mut State, id: &str, spec: &ScheduleSpec, now_ms: u64) -> Result<()> {
+/// Adds a schedule, whose database need not exist.
+pub(super) fn insert<'a>(state: &'a mut State, id: &str, spec: &ScheduleSpec, now_ms: u64) -> Result<&'a mut Schedule> {
     if state.find_schedule(&spec.name).is_some() {
         return Err(Error::already_exists(format!(
             "Backup schedule '{}' already exists; choose another name or use ALTER BACKUP SCHEDULE",
@@ -77,9 +92,6 @@ fn create(state: &mut State, id: &str, spec: &ScheduleSpec, now_ms: u64) -> Resu
         let name = &repository.name;
         return Err(Error::denied(format!("Repository {name} is read only; a schedule needs a writable repository")));
     }
-    if let Some(database) = &spec.database {
-        state.database(database)?;
-    }
     let schedule = Schedule {
         id: id.to_owned(),
         spec: spec.clone(),
@@ -91,9 +103,11 @@ fn create(state: &mut State, id: &str, spec: &ScheduleSpec, now_ms: u64) -> Resu
         sequence: 0,
         targets: BTreeMap::new(),
         retention_error: None,
+        rotation: Rotation::default(),
+        verify_error: None,
     };
     state.schedules.insert(id.to_owned(), schedule);
-    Ok(())
+    known(state, id)
 }
 
 fn alter(schedule: &mut Schedule, timing: Option<&Timing>, properties: &BTreeMap<String, String>, now_ms: u64) {
@@ -112,6 +126,9 @@ fn alter(schedule: &mut Schedule, timing: Option<&Timing>, properties: &BTreeMap
     if !schedule.spec.has_retention() {
         schedule.retention_error = None;
     }
+    if !schedule.spec.verifies() {
+        schedule.verify_error = None;
+    }
 }
 
 /// Queue a run for each database that has none queued, and forget databases that the schedule no longer covers.
@@ -121,7 +138,8 @@ fn queue(state: &mut State, id: &str) -> Result<()> {
         Some(name) => BTreeSet::from([name]),
         None => {
             let used = state.databases.values().filter(|db| !db.tables.is_empty() || !db.views.is_empty());
-            used.map(|db| db.name.clone()).collect()
+            let global = (state.rules >= feature_version::PROTECTION).then(|| GLOBAL.to_owned());
+            used.map(|db| db.name.clone()).chain(global).collect()
         }
     };
     let schedule = revise(state, id)?;
@@ -155,28 +173,33 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
     let Some(job) = state.backups.get(&id).filter(|job| job.state.is_over()) else { return };
     let Some(run) = &job.schedule else { return };
     let Some(schedule) = state.schedules.get_mut(&run.id) else { return };
-    let Some(target) = schedule.targets.values_mut().find(|target| target.job == Some(id)) else { return };
+    let Some((database, target)) = schedule.targets.iter_mut().find(|(_, target)| target.job == Some(id)) else {
+        return;
+    };
     let finished_ms = job.times.finished;
     if job.state != BackupState::Finished {
         let cause = job.error.as_ref().map_or("no cause recorded", |error| error.message.as_str());
-        target.error = Some(failure(&format!("backup job {id} was cancelled: {cause}"), finished_ms));
+        target.error = Some(Failure::new(&format!("backup job {id} was cancelled: {cause}"), finished_ms));
         return;
     }
-    target.success = Some(Success {
-        had_tables: !job.tables.is_empty(),
-        label: job.label.clone(),
-        sequence: run.sequence,
-        finished_ms,
-    });
-    target.error = None;
-    // A pass without rules only clears the error.
-    target.retention_pending = schedule.spec.has_retention() || schedule.retention_error.is_some();
     if job.incremental {
         target.incrementals += 1;
     } else {
         target.incrementals = 0;
         target.full_ms = Some(job.times.created);
     }
+    let (database, had_tables) = (database.clone(), !job.tables.is_empty());
+    let success = Success { had_tables, label: job.label.clone(), sequence: run.sequence, finished_ms };
+    record_success(schedule, &database, success);
+}
+
+/// Makes retention and verification due.
+fn record_success(schedule: &mut Schedule, database: &str, success: Success) {
+    let Some(target) = schedule.targets.get_mut(database) else { return };
+    (target.success, target.error) = (Some(success), None);
+    // A pass without rules only clears the error.
+    target.retention_pending = schedule.spec.has_retention() || schedule.retention_error.is_some();
+    schedule.rotation.backups += u64::from(schedule.spec.verifies());
 }
 
 pub(super) fn follow_rename(state: &mut State, old: &str, new: &str) {
@@ -218,10 +241,6 @@ fn queued<'a>(schedule: &'a mut Schedule, database: &str, ticket: u64) -> Result
 
 fn stale() -> Error {
     Error::conflict("the backup schedule changed after this step was planned")
-}
-
-fn failure(message: &str, at_ms: u64) -> Failure {
-    Failure { at_ms, message: message.chars().take(limits::MAX_SCHEDULE_ERROR_CHARS).collect() }
 }
 
 #[cfg(test)]

@@ -88,6 +88,9 @@ pub struct BackupJob {
     /// Whether ON or EXCLUDE left out part of the database.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// The database's properties at the cut.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub db_properties: BTreeMap<String, String>,
     /// The share of `bytes` that earlier backups uploaded. Set when the upload is complete.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reused: u64,

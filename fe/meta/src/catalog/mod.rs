@@ -11,6 +11,7 @@ pub mod recycle_bin;
 pub mod schedule;
 pub mod table;
 pub mod transaction;
+pub mod verify;
 pub mod view;
 
 pub use recycle_bin as bin;

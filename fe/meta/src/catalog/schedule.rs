@@ -1,11 +1,17 @@
 //! Backup schedules: their definitions and the progress of their runs. Times are milliseconds since the epoch.
 
+use crate::catalog::verify::Rotation;
+use crate::limits;
 use coffer_proto::ids::{JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The property that names a schedule's time zone.
 pub const TIME_ZONE: &str = "time_zone";
+/// The property that turns on continuous verification.
+pub const VERIFY_EVERY: &str = "verify_every";
+/// The key of the global snapshot among the [`Schedule::targets`] of a schedule for all databases. No database has this name.
+pub const GLOBAL: &str = "";
 
 /// A backup schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,12 +36,24 @@ pub struct Schedule {
     pub targets: BTreeMap<String, Target>,
     /// Why the last retention pass failed.
     pub retention_error: Option<Failure>,
+    /// The progress of continuous verification.
+    #[serde(default, skip_serializing_if = "is_idle")]
+    pub rotation: Rotation,
+    /// What the last verification found, or why it failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_error: Option<Failure>,
+}
+
+fn is_idle(rotation: &Rotation) -> bool {
+    *rotation == Rotation::default()
 }
 
 impl Schedule {
-    /// Whether the last run of any database, or the last retention pass, failed.
+    /// Whether the last run of any database, the last retention pass or the last verification failed.
     pub fn has_failed(&self) -> bool {
-        self.retention_error.is_some() || self.targets.values().any(|target| target.error.is_some())
+        self.retention_error.is_some()
+            || self.verify_error.is_some()
+            || self.targets.values().any(|target| target.error.is_some())
     }
 
     /// The databases that await retention, each with its last success.
@@ -63,6 +81,11 @@ pub struct ScheduleSpec {
 }
 
 impl ScheduleSpec {
+    /// Whether continuous verification is on.
+    pub fn verifies(&self) -> bool {
+        self.properties.contains_key(VERIFY_EVERY)
+    }
+
     /// Whether any retention rule is set.
     pub fn has_retention(&self) -> bool {
         self.properties.keys().any(|key| key.starts_with("keep_"))
@@ -135,6 +158,12 @@ pub struct Failure {
     pub at_ms: u64,
     /// The cause.
     pub message: String,
+}
+
+impl Failure {
+    pub(crate) fn new(message: &str, at_ms: u64) -> Failure {
+        Failure { at_ms, message: message.chars().take(limits::MAX_SCHEDULE_ERROR_CHARS).collect() }
+    }
 }
 
 /// Links a job and its snapshot to a schedule.

@@ -224,6 +224,44 @@ fn images_of_rules_6_are_read() {
     assert_eq!((state.schedules, state.backups), (sample.schedules, sample.backups));
 }
 
+/// The sample with what rules 7 add: a finished and a running verification, and a schedule's rotation.
+fn sample_of_rules_7() -> State {
+    use coffer_fe_meta::catalog::verify::*;
+    use coffer_fe_meta::command::VerifyChange;
+    let mut state = State { rules: feature_version::PROTECTION, ..sample_of_rules_6() };
+    let schedule = state.schedules.values_mut().next().unwrap();
+    schedule.rotation.backups = 1;
+    let turn = VerifySpec {
+        repository: schedule.spec.repository,
+        target: VerifyTarget::Schedule { id: schedule.id.clone(), name: schedule.spec.name.clone() },
+        mode: VerifyMode::Full,
+        share: Share::Turn { first: 0, last: 99, cycle: None },
+        timeout_s: 600,
+    };
+    let target = VerifyTarget::Snapshot { label: "l".to_owned(), timestamp: None };
+    let repair = VerifySpec { target, mode: VerifyMode::Repair, share: Share::All, ..turn.clone() };
+    let job = coffer_proto::ids::JobId(state.next_id);
+    let checkpoint = Checkpoint { position: 7, suspects: ["ab".to_owned()].into(), ..Checkpoint::default() };
+    let damage = vec![DamagedObject { object: "p".to_owned(), snapshots: vec!["l".to_owned()], ..Default::default() }];
+    let result = VerifyResult { damaged_objects: 1, damage, damaged_snapshots: 1, ..VerifyResult::default() };
+    for change in [
+        VerifyChange::Create(turn),
+        VerifyChange::Checkpoint { job, checkpoint },
+        VerifyChange::Finish { job, result },
+        VerifyChange::Create(repair),
+    ] {
+        apply(&mut state, &Command::Verify { change, now_ms: 400 }).into_result().unwrap();
+    }
+    state
+}
+
+#[test]
+fn images_of_rules_7_are_read() {
+    let ((_, state), sample) = (read_back(include_bytes!("../golden/image-rules-7.bin")).unwrap(), sample_of_rules_7());
+    assert_eq!((state.rules, state.verifications), (7, sample.verifications));
+    assert_eq!((state.schedules, state.repository_health), (sample.schedules, sample.repository_health));
+}
+
 #[test]
 fn builds_that_know_no_rules_refuse_a_state_that_follows_them() {
     let ruled = State { rules: feature_version::KNOWN, ..sample() };
@@ -271,6 +309,6 @@ fn a_section_that_was_taken_out_or_put_elsewhere_is_noticed() {
 #[ignore = "writes the golden file anew, for a new version of the format"]
 fn write_golden() {
     let mut bytes = Vec::new();
-    write(&mut bytes, &meta(), &sample_of_rules_6()).unwrap();
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-6.bin"), bytes).unwrap();
+    write(&mut bytes, &meta(), &sample_of_rules_7()).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-7.bin"), bytes).unwrap();
 }

@@ -23,6 +23,18 @@ pub enum BackupStatement {
     AlterSnapshot(AlterSnapshot),
     /// PRUNE REPOSITORY name.
     Prune { repository: String },
+    /// BACKUP GLOBAL SNAPSHOT.
+    BackupGlobal(GlobalSnapshot),
+    /// RESTORE GLOBAL SNAPSHOT.
+    RestoreGlobal(GlobalSnapshot),
+    /// EXPLAIN RESTORE GLOBAL SNAPSHOT.
+    ExplainRestoreGlobal(GlobalSnapshot),
+    /// VERIFY or REPAIR.
+    Verify(Verify),
+    /// CANCEL VERIFY [ON repo] [WHERE JobId = n].
+    CancelVerify { repository: Option<String>, job: Option<u64> },
+    /// SHOW VERIFY [ON repo] [WHERE ...].
+    ShowVerify { repository: Option<String>, filter: RowFilter },
     /// EXPLAIN BACKUP.
     ExplainBackup(Backup),
     /// EXPLAIN RESTORE SNAPSHOT.
@@ -49,11 +61,17 @@ impl BackupStatement {
             | Self::CancelRestore(_)
             | Self::DropSnapshot(_)
             | Self::AlterSnapshot(_)
+            | Self::BackupGlobal(_)
+            | Self::RestoreGlobal(_)
+            | Self::Verify(_)
+            | Self::CancelVerify { .. }
             | Self::Prune { .. } => false,
             Self::ExplainBackup(_)
             | Self::ExplainRestore(_)
             | Self::ExplainRestoreDatabase(_)
             | Self::ExplainPrune { .. }
+            | Self::ExplainRestoreGlobal(_)
+            | Self::ShowVerify { .. }
             | Self::ShowBackup { .. }
             | Self::ShowRestore { .. }
             | Self::ShowSnapshot { .. } => true,
@@ -151,6 +169,25 @@ pub struct AlterSnapshot {
     pub label: String,
     pub repository: String,
     /// Every snapshot of the label when absent.
+    pub timestamp: Option<String>,
+    pub properties: Properties,
+}
+
+/// `{BACKUP | RESTORE} GLOBAL SNAPSHOT label {TO | FROM} repo [PROPERTIES (...)]`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GlobalSnapshot {
+    pub label: String,
+    pub repository: String,
+    pub properties: Properties,
+}
+
+/// VERIFY REPOSITORY, VERIFY SNAPSHOT or REPAIR SNAPSHOT.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verify {
+    pub repair: bool,
+    pub repository: String,
+    /// The whole repository when absent.
+    pub label: Option<String>,
     pub timestamp: Option<String>,
     pub properties: Properties,
 }

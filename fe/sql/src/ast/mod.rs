@@ -15,7 +15,8 @@ mod view;
 
 pub use account::{AccountStatement, GrantOn, Granted, GrantsOf};
 pub use backup::{
-    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, Objects, Restore, RestoreDatabase, TableRef,
+    AlterSnapshot, Backup, BackupStatement, Cancel, DropSnapshot, GlobalSnapshot, Objects, Restore, RestoreDatabase,
+    TableRef, Verify,
 };
 pub use clauses::{Properties, RowCondition, RowFilter, RowOperator};
 pub use cluster::{AlterSystem, ClusterStatement, NodeConfig};

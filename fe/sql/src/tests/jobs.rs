@@ -70,7 +70,7 @@ fn backups() {
         ("backup snapshot l to repo on (t as u)", "Can not set alias for table in Backup Command: t"),
     ]);
     not_supported(&[
-        "backup global snapshot l to repo",
+        "explain backup global snapshot l to repo",
         "backup all external catalogs snapshot l to repo",
         "restore external catalog c snapshot l from repo",
         "backup snapshot l to repo on (function f)",

@@ -192,7 +192,7 @@ fn is_label(wanted: &RowCondition, label: &str) -> bool {
 fn cancel_text(state: &State, job: JobId) -> String {
     match state.job(job) {
         Some(JobRef::Restore(job)) => format!("user cancelled, current state: {}", job.state.name()),
-        Some(JobRef::Backup(_)) | None => "user cancelled".to_owned(),
+        Some(JobRef::Backup(_) | JobRef::Verify(_)) | None => "user cancelled".to_owned(),
     }
 }
 

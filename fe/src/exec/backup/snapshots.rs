@@ -1,7 +1,7 @@
 //! SHOW SNAPSHOT: what a repository holds.
 
 use super::directory::Directory;
-use super::show::type_name;
+use super::show::{time, type_name};
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::repository;
@@ -16,6 +16,8 @@ use std::time::Duration;
 const PER_LABEL: Duration = Duration::from_millis(20);
 /// The columns after `Status` in both forms.
 const SUMMARY_COLUMNS: [&str; 5] = ["Type", "NewBytes", "ReusedBytes", "Hold", "Schedule"];
+/// The last columns of both forms.
+const HEALTH_COLUMNS: [&str; 2] = ["LastChecked", "LastVerified"];
 
 /// All snapshots, those of a label, or the details of one.
 pub(in crate::exec) async fn rows(
@@ -70,15 +72,19 @@ fn list(found: Vec<Listed>) -> RowSet {
     for one in found {
         labels.entry(one.entry.label.clone()).or_default().push(one);
     }
-    let mut set =
-        RowSet::new(["Snapshot", "Timestamp", "Status"].into_iter().chain(SUMMARY_COLUMNS).chain(["Database"]));
+    let mut set = RowSet::new(
+        ["Snapshot", "Timestamp", "Status"]
+            .into_iter()
+            .chain(SUMMARY_COLUMNS)
+            .chain(["Database"])
+            .chain(HEALTH_COLUMNS),
+    );
     for (label, found) in labels {
         let of = |status, damaged: bool| {
-            let found = found.iter().filter(|one| one.entry.status == status && one.damage.is_some() == damaged);
+            let found = found.iter().filter(|one| one.entry.status == status && problem(one).is_some() == damaged);
             found.collect::<Vec<_>>()
         };
-        let damaged = found.iter().filter_map(|one| one.damage.as_ref());
-        let damage: Vec<String> = damaged.map(|error| format!("ERROR: Failed to get info: {error}")).collect();
+        let damage: Vec<String> = found.iter().filter_map(problem).collect();
         let rows = [
             (of(SnapshotStatus::Complete, false), "OK".to_owned()),
             (of(SnapshotStatus::Complete, true), damage.join("\n")),
@@ -93,17 +99,39 @@ fn list(found: Vec<Listed>) -> RowSet {
             let mut row =
                 vec![Some(label.clone()), lines(&group, |one| Some(one.entry.timestamp.clone())), Some(status)];
             row.extend(summary_cells(&group));
-            row.push(lines(&group, |one| Some(one.summary.as_ref()?.database.clone())));
+            row.push(lines(&group, |one| {
+                Some(one.summary.as_ref().filter(|found| !found.is_global())?.database.clone())
+            }));
+            row.extend(health_cells(&group));
             set.rows.push(row);
         }
     }
     set
 }
 
+/// The status of a complete snapshot that is known to be damaged.
+fn problem(one: &Listed) -> Option<String> {
+    match (&one.damage, one.health.damage()) {
+        (Some(error), _) => Some(format!("ERROR: Failed to get info: {error}")),
+        (None, Some(damage)) if one.entry.status == SnapshotStatus::Complete => {
+            Some(format!("ERROR: Damaged: {damage}; see SHOW VERIFY and REPAIR SNAPSHOT"))
+        }
+        (None, _) => None,
+    }
+}
+
+/// The cells of [`HEALTH_COLUMNS`].
+fn health_cells(group: &[&Listed]) -> [Option<String>; 2] {
+    [lines(group, |one| time(one.health.checked_ms)), lines(group, |one| time(one.health.verified_ms))]
+}
+
 /// The cells of [`SUMMARY_COLUMNS`].
 fn summary_cells(group: &[&Listed]) -> [Option<String>; 5] {
     [
-        lines(group, |one| Some(type_name(one.summary.as_ref()?.incremental).to_owned())),
+        lines(group, |one| {
+            let summary = one.summary.as_ref()?;
+            Some(if summary.is_global() { "GLOBAL" } else { type_name(summary.incremental) }.to_owned())
+        }),
         lines(group, |one| Some(one.summary.as_ref()?.new_bytes.to_string())),
         lines(group, |one| Some(one.summary.as_ref()?.reused_bytes.to_string())),
         lines(group, |one| Some(one.held.to_string())),
@@ -129,17 +157,23 @@ fn details(
     listed: Option<&Listed>,
     found: std::result::Result<(&SnapshotInfo, Directory), &Error>,
 ) -> Result<RowSet> {
-    let mut set =
-        RowSet::new(["Snapshot", "Timestamp", "Database", "Details", "Status"].into_iter().chain(SUMMARY_COLUMNS));
+    let mut set = RowSet::new(
+        ["Snapshot", "Timestamp", "Database", "Details", "Status"]
+            .into_iter()
+            .chain(SUMMARY_COLUMNS)
+            .chain(HEALTH_COLUMNS),
+    );
     let (database, details, status) = match found {
         Ok((info, directory)) => {
-            (Some(info.database.clone()), Some(details_json(info, Some(directory))?), "OK".to_owned())
+            let status = listed.and_then(problem).unwrap_or_else(|| "OK".to_owned());
+            (Some(info.database.clone()), Some(details_json(info, Some(directory))?), status)
         }
         Err(error) => (None, None, format!("ERROR: Failed to get info: {error}")),
     };
     let (label, timestamp) = (id.label().to_owned(), id.timestamp().to_owned());
     let mut row = vec![Some(label), Some(timestamp), database, details, Some(status)];
     row.extend(summary_cells(listed.as_slice()));
+    row.extend(health_cells(listed.as_slice()));
     set.rows.push(row);
     Ok(set)
 }
@@ -233,6 +267,7 @@ mod tests {
             entry: SnapshotEntry { label: label.to_owned(), timestamp, status },
             summary: None,
             damage: None,
+            health: Default::default(),
             held: second == 4,
         }
     }

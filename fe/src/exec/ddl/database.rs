@@ -74,7 +74,7 @@ async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
     let Some(job) = context.meta.view(|state| state.running_job(db)) else { return Ok(None) };
     let may_finish = match job.kind {
         JobKind::Backup => true,
-        JobKind::Restore => false,
+        JobKind::Restore | JobKind::Verify => false,
     };
     if may_finish {
         wait_briefly(context, |state| state.running_job(db).is_none()).await;

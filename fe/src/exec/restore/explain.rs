@@ -12,7 +12,7 @@ pub(super) fn rows(prepared: &Prepared) -> Result<RowSet> {
     let database = catalog.databases.get(&new.db).ok_or_else(|| Error::bug("a restore plan has no database"))?;
     let mut set = RowSet::new(["Action", "Type", "Table", "Partition", "Bytes", "Detail"]);
     set.rows.push(general_row("READ", Some("SNAPSHOT"), 0, &format!("'{}' of {}", new.label, new.timestamp)));
-    set.rows.extend(new_database.iter().map(|name| general_row("CREATE", Some("DATABASE"), 0, name)));
+    set.rows.extend(new_database.iter().map(|_| general_row("CREATE", Some("DATABASE"), 0, &database.name)));
     let changes = changes::list(database, &new.targets, &new.views, &new.options, sizes.as_ref());
     set.rows.extend(changes.into_iter().map(change_row));
     set.rows.extend(new.warnings.iter().map(|warning| general_row("WARNING", None, 0, warning)));

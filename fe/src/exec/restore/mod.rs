@@ -64,11 +64,12 @@ async fn submit(context: &Context, request: Request<'_>) -> Result<Answer> {
         done.info = format!("Restoring snapshot {snapshot} UTC");
     }
     let mut prepared = prepare::prepare(context, request).await?;
-    if let Some(name) = prepared.new_database.take() {
+    if let Some(create) = prepared.new_database.take() {
         prepared.check()?;
-        done.info = format!("{} into new database '{name}'", done.info);
+        let name = &prepared.catalog.databases[&prepared.new.db].name;
+        done.info = format!("Restoring snapshot {snapshot} UTC into new database '{name}'");
         // Without `ahead`, a retry after a fail-over would take the new database for the completed statement.
-        let Outcome::Created(db) = ahead(context.meta.propose(Command::CreateDatabase { name })).await? else {
+        let Outcome::Created(db) = ahead(context.meta.propose(create)).await? else {
             return Err(Error::bug("creating a database returned no id"));
         };
         prepared.new.db = DbId(db);

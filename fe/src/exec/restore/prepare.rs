@@ -13,11 +13,12 @@ use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::{Command, NewRestore};
+use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::properties::REPLICATION_NUM;
 use coffer_proto::ids::DbId;
-use coffer_repo::{Content, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
+use coffer_repo::{Content, Listed, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
 
@@ -28,8 +29,8 @@ const USUALLY_ENDS_WITHIN_MS: u64 = 86_400_000;
 pub(super) struct Prepared {
     pub(super) new: NewRestore,
     pub(super) repository: Repository,
-    /// The database to create first. `new.db` is then valid only in `catalog`.
-    pub(super) new_database: Option<String>,
+    /// Creates the database first. `new.db` is then valid only in `catalog`.
+    pub(super) new_database: Option<Command>,
     /// The copy of the catalog that the plan is based on, including the new database.
     pub(super) catalog: State,
     /// `None` if `new.bytes` is an estimate.
@@ -47,7 +48,13 @@ impl Prepared {
 pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<Prepared> {
     let Request { repository, snapshot, source, target, objects, properties, options, mut warnings } = request;
     let label = snapshot.label();
-    let (open, info, meta) = read(context, &repository, &snapshot).await?;
+    let Described { open, info, meta, listed } = read(context, &repository, &snapshot).await?;
+    if info.is_global() {
+        return Err(Error::invalid(format!("snapshot {label} is a global snapshot; use RESTORE GLOBAL SNAPSHOT")));
+    }
+    let damage = listed.as_ref().and_then(|listed| listed.health.damage());
+    warnings.extend(damage.map(|damage| format!("snapshot {label} has known damage: {damage}")));
+    let saved = listed.and_then(|listed| listed.summary).map(|found| found.database_properties).unwrap_or_default();
     if let Some(source) = source.filter(|source| *source != info.database) {
         return Err(Error::invalid(format!("snapshot {label} is of database '{}', not of '{source}'", info.database)));
     }
@@ -66,10 +73,14 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
         sizes::read(&open, &info, &selected, repository::REPOSITORY_WITHIN).await.map_err(repository::numbered)?;
     let mut catalog = context.meta.view(State::clone);
     let (db, new_database) = match target {
-        Target::Existing(db) => (db, None),
+        Target::Existing(db) => {
+            warnings.extend(catalog.databases.get(&db).and_then(|database| about_properties(database, &saved)));
+            (db, None)
+        }
         Target::Missing(name) => {
-            simulate(&mut catalog, &Command::CreateDatabase { name: name.clone() })?;
-            (catalog.database(&name)?.id, Some(name))
+            let create = Command::Define(Definition::CreateDatabase { name: name.clone(), properties: saved });
+            simulate(&mut catalog, &create)?;
+            (catalog.database(&name)?.id, Some(create))
         }
     };
     let Planned { targets, views, after } =
@@ -108,6 +119,19 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
         warnings,
     };
     Ok(Prepared { new, repository, new_database, catalog, sizes })
+}
+
+/// An existing database keeps its own properties.
+fn about_properties(database: &Database, saved: &BTreeMap<String, String>) -> Option<String> {
+    let differing = saved.iter().filter(|(key, value)| database.properties.get(*key) != Some(value));
+    let keys: Vec<&str> = differing.map(|(key, _)| key.as_str()).collect();
+    (!keys.is_empty()).then(|| {
+        format!(
+            "database '{}' keeps its properties, which differ from the snapshot's in {}; use ALTER DATABASE to change them",
+            database.name,
+            keys.join(", ")
+        )
+    })
 }
 
 /// What will be there, and what happens beyond that.
@@ -170,16 +194,21 @@ fn about_views(
 }
 
 /// What describes a snapshot, and the repository it is in.
-async fn read(
-    context: &Context,
-    repository: &Repository,
-    snapshot: &SnapshotId,
-) -> Result<(coffer_repo::Repository, SnapshotInfo, SnapshotMeta)> {
+struct Described {
+    open: coffer_repo::Repository,
+    info: SnapshotInfo,
+    meta: SnapshotMeta,
+    listed: Option<Listed>,
+}
+
+async fn read(context: &Context, repository: &Repository, snapshot: &SnapshotId) -> Result<Described> {
     let reading = async {
         let open = repository::open(context, repository).await?;
         let info = open.read_info(snapshot).await?;
         let meta = open.read_meta(&info).await?;
-        Ok::<_, Error>((open, info, meta))
+        let of_label = open.summaries(vec![info.label.clone()]).await?;
+        let listed = of_label.into_iter().find(|one| one.entry.timestamp == info.timestamp);
+        Ok::<_, Error>(Described { open, info, meta, listed })
     };
     repository::within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
 }

@@ -38,9 +38,9 @@ pub(super) enum Target {
 pub(super) async fn by_label<'a>(context: &Context, session: &Session, statement: &'a Restore) -> Result<Request<'a>> {
     let label = statement.label.name.as_str();
     let (repository, options) = repository_and_options(context, &statement.repository, &statement.properties)?;
-    let target = context.meta.view(|state| {
-        let database = state.database_or_current(statement.label.database.as_deref(), session.database.as_deref())?;
-        idle(state, database.id, label)
+    let target = context.meta.view(|state| match statement.label.database.as_deref() {
+        Some(name) => target(state, name, label),
+        None => idle(state, state.database_or_current(None, session.database.as_deref())?.id, label),
     })?;
     let snapshot = if options.timestamp.is_empty() {
         let listing = async { repository::open(context, &repository).await?.snapshots_of(label).await };
@@ -70,15 +70,14 @@ pub(super) async fn by_time<'a>(
     if !options.timestamp.is_empty() {
         return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
     }
-    names::check_not_reserved(&statement.target)?;
     let zone = session.variables.get("time_zone").map_or("UTC", String::as_str);
     let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
     let all = snapshots::all(context, &repository).await?;
+    if until_ms.is_none() {
+        choose::check_dates(&all, &statement.source, coffer_stdx::time::now_ms())?;
+    }
     let choice = choose::newest(&all, &statement.source, until_ms, &repository.name)?;
-    let target = context.meta.view(|state| match state.find_database(&statement.target) {
-        Some(database) => idle(state, database.id, choice.id.label()),
-        None => Ok(Target::Missing(statement.target.clone())),
-    })?;
+    let target = context.meta.view(|state| target(state, &statement.target, choice.id.label()))?;
     Ok(Request {
         repository,
         snapshot: choice.id,
@@ -97,6 +96,16 @@ fn repository_and_options(context: &Context, name: &str, given: &Properties) -> 
     }
     let options = properties::read(given, context.config.job_timeout_s.get())?;
     Ok((context.meta.view(|state| state.repository(name).cloned())?, options))
+}
+
+/// The database of this name, which is created if it is missing.
+fn target(state: &State, name: &str, label: &str) -> Result<Target> {
+    if let Some(database) = state.find_database(name) {
+        return idle(state, database.id, label);
+    }
+    coffer_fe_sql::names::check_database(name)?;
+    names::check_not_reserved(name)?;
+    Ok(Target::Missing(name.to_owned()))
 }
 
 /// The database as a target, unless a job runs in it.

@@ -67,6 +67,11 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
     let ids = choose(state, schedule, listed, report)?;
     for id in ids {
         check_unchanged(context, schedule).await?;
+        // A lock can last for months, so this waits for the next run and not for a retry.
+        if let Some(lock) = repository::within(REPOSITORY, open.snapshot_lock(&id)).await? {
+            tracing::info!(schedule = %schedule.spec.name, snapshot = %id, lock, "keeping an expired snapshot");
+            continue;
+        }
         let expiring = backup::expire(context, record, &open, &id);
         let result = repository::within_more(REPOSITORY, EXPIRE_TIMEOUT, expiring).await;
         match result.context(|| format!("expire snapshot {id}")) {

@@ -1,11 +1,12 @@
 //! The leader's loop for backup schedules. Each planned step is its own task, so a slow repository does not stall the loop.
 
 use super::retention;
-use crate::exec::backup;
 use crate::exec::context::Context;
+use crate::exec::{backup, global};
 use coffer_fe_backup::schedule::planner::{Planner, Step, Task};
-use coffer_fe_backup::schedule::statement;
-use coffer_fe_meta::command::{Command, ScheduleChange};
+use coffer_fe_backup::schedule::{rotation, statement};
+use coffer_fe_meta::catalog::schedule::GLOBAL;
+use coffer_fe_meta::command::{Command, ScheduleChange, VerifyChange};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::state::State;
 use coffer_stdx::shutdown::Shutdown;
@@ -78,6 +79,7 @@ async fn perform(context: Context, task: Task, planned_ms: u64, passes: Arc<Sema
             propose(&context, &task, change, planned_ms).await.map(|()| true)
         }
         Step::Start { database, ticket } => start(&context, &task, database, *ticket, planned_ms).await,
+        Step::Verify => verify(&context, &task, planned_ms).await,
         Step::Retain { .. } => {
             let _permit = passes.acquire().await;
             retention::run(&context, task.schedule.clone()).await
@@ -110,15 +112,37 @@ async fn start(context: &Context, task: &Task, database: &str, ticket: u64, plan
 /// Returns false if there is nothing to back up.
 async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, planned_ms: u64) -> Result<bool> {
     let nonce = uuid::Uuid::new_v4().as_fields().0;
-    let request = context.meta.view(|state| match state.schedules.get(&task.schedule) {
-        Some(schedule) => statement::backup(state, schedule, database, planned_ms, nonce),
-        None => Err(Error::conflict("the backup schedule was dropped")),
-    })?;
-    let Some(request) = request else { return Ok(false) };
+    let state = context.meta.view(State::clone);
+    let schedule = state.schedules.get(&task.schedule).ok_or_else(dropped)?;
+    if database == GLOBAL {
+        let (label, tag) = statement::global(schedule, planned_ms, nonce);
+        let done = ScheduleChange::GlobalDone { ticket, label: label.clone(), sequence: tag.sequence };
+        global::write(
+            context,
+            state.repository(&statement::repository_name(&state, &schedule.spec))?,
+            &label,
+            Some(tag),
+        )
+        .await?;
+        return propose(context, task, done, now_ms()).await.map(|()| true);
+    }
+    let Some(request) = statement::backup(&state, schedule, database, planned_ms, nonce)? else { return Ok(false) };
     let new = backup::prepare(context, None, &request).await?;
     propose(context, task, ScheduleChange::Start { ticket, backup: Box::new(new) }, now_ms()).await?;
     tracing::info!(database, label = %request.label.name, "scheduled backup started");
     Ok(true)
+}
+
+async fn verify(context: &Context, task: &Task, now_ms: u64) -> Result<bool> {
+    let schedule = context.meta.view(|state| state.schedules.get(&task.schedule).cloned()).ok_or_else(dropped)?;
+    let Some(spec) = rotation::next_turn(&schedule, now_ms, context.config.job_timeout_s.get()) else {
+        return Ok(false);
+    };
+    context.meta.propose(Command::Verify { change: VerifyChange::Create(spec), now_ms }).await.map(|_| true)
+}
+
+fn dropped() -> Error {
+    Error::conflict("the backup schedule was dropped")
 }
 
 async fn propose(context: &Context, task: &Task, change: ScheduleChange, now_ms: u64) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::schedule::{statement, timing};
-use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
 
@@ -28,7 +28,8 @@ pub(super) fn rows(state: &State) -> RowSet {
     let mut set = RowSet::new(COLUMNS);
     for schedule in state.schedules.values() {
         let spec = &schedule.spec;
-        let successes = schedule.targets.values().filter_map(|target| target.success.as_ref());
+        let databases = schedule.targets.iter().filter(|(name, _)| *name != GLOBAL);
+        let successes = databases.filter_map(|(_, target)| target.success.as_ref());
         let success = successes.max_by_key(|success| success.sequence);
         let (status, next) = if schedule.paused { ("PAUSED", None) } else { ("ACTIVE", timing::next_slot(schedule)) };
         set.push([
@@ -58,6 +59,10 @@ fn activity(state: &State, schedule: &Schedule) -> &'static str {
         "WAITING"
     } else if schedule.pending_retention().next().is_some() {
         "EXPIRING"
+    } else if schedule.rotation.job.and_then(|job| state.job(job)).is_some_and(|job| job.is_active())
+        || (schedule.spec.verifies() && schedule.rotation.backups > 0)
+    {
+        "VERIFYING"
     } else {
         "IDLE"
     }
@@ -68,9 +73,14 @@ fn errors(schedule: &Schedule) -> String {
     if let Some(error) = &schedule.retention_error {
         lines.push(format!("{}: retention: {}", text::time(error.at_ms), error.message));
     }
+    if let Some(error) = &schedule.verify_error {
+        lines.push(format!("{}: verification: {}", text::time(error.at_ms), error.message));
+    }
     for (database, target) in &schedule.targets {
         if let Some(error) = &target.error {
-            lines.push(format!("{}: database '{database}': {}", text::time(error.at_ms), error.message));
+            let subject =
+                if database == GLOBAL { "global snapshot".to_owned() } else { format!("database '{database}'") };
+            lines.push(format!("{}: {subject}: {}", text::time(error.at_ms), error.message));
         }
     }
     let hidden = lines.len().saturating_sub(MAX_SHOWN_ERRORS);

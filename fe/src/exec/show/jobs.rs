@@ -16,11 +16,12 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &
     Some(match parts {
         [] => Ok(databases(state)),
         [db] => Ok(counts(state, database(db)?.id)),
-        [db, name] => match JobKind::ALL.into_iter().find(|kind| kind.name() == *name)? {
+        [db, name] => match JobKind::IN_DATABASE.into_iter().find(|kind| kind.name() == *name)? {
             JobKind::Backup => backup::show::rows(context, session, Some(&database(db)?.name), &RowFilter::default()),
             JobKind::Restore => {
                 restore::show::rows(context, session, Some(&database(db)?.name), (false, &RowFilter::default()))
             }
+            JobKind::Verify => return None,
         },
         _ => return None,
     })
@@ -30,7 +31,7 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &
 fn databases(state: &State) -> RowSet {
     let mut set = RowSet::new(["DbId", "DbName", "Backups", "Restores", "Running"]);
     for database in state.databases.values() {
-        let [backups, restores] = JobKind::ALL.map(|kind| states(state, database.id, kind).len());
+        let [backups, restores] = JobKind::IN_DATABASE.map(|kind| states(state, database.id, kind).len());
         let (id, name) = (database.id.to_string(), database.name.clone());
         set.push([id, name, backups.to_string(), restores.to_string(), running(state, database.id)]);
     }
@@ -39,18 +40,18 @@ fn databases(state: &State) -> RowSet {
 
 /// `BACKUP sunday: UPLOADING`; empty while none runs.
 fn running(state: &State, db: DbId) -> String {
-    let Some(job) = state.active_jobs().find(|job| job.database() == db) else { return String::new() };
+    let Some(job) = state.active_jobs().find(|job| job.database() == Some(db)) else { return String::new() };
     format!("{} {}: {}", job.kind().name().to_ascii_uppercase(), job.label(), job.state_name())
 }
 
 /// The state of each job of one kind in a database.
 fn states(state: &State, db: DbId, kind: JobKind) -> Vec<&'static str> {
-    state.jobs().filter(|job| job.database() == db && job.kind() == kind).map(JobRef::state_name).collect()
+    state.jobs().filter(|job| job.database() == Some(db) && job.kind() == kind).map(JobRef::state_name).collect()
 }
 
 fn counts(state: &State, db: DbId) -> RowSet {
     let mut set = RowSet::new(["JobType", "Pending", "Running", "Finished", "Cancelled", "Total"]);
-    for kind in JobKind::ALL {
+    for kind in JobKind::IN_DATABASE {
         let states = states(state, db, kind);
         let count = |wanted: &str| states.iter().filter(|state| **state == wanted).count();
         let (pending, finished, cancelled) = (count("PENDING"), count("FINISHED"), count("CANCELLED"));

@@ -103,12 +103,12 @@ impl Runner {
         candidates.index(&repository, &job, claimed).await
     }
 
-    /// The repository and the name of the lease. `None` if the repository is READ ONLY or was dropped.
+    /// The repository and the name of the lease. `None` if the job takes none, or the repository is READ ONLY or gone.
     fn lease_location(&self, id: JobId) -> Option<(RepositoryId, String)> {
         self.meta.view(|state| {
             let job = state.job(id)?;
             let repository = state.repositories.get(&job.repository()).filter(|found| !found.read_only)?;
-            Some((repository.id, lease::name(state, job)))
+            Some((repository.id, lease::name(state, job)?))
         })
     }
 

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 
 /// Timestamps that an error lists.
 const MAX_LISTED: usize = 20;
+/// Clocks of clusters may differ by this much.
+const MAX_CLOCK_SKEW_MS: u64 = 600_000;
 
 /// The snapshot that RESTORE DATABASE uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,6 +102,19 @@ pub fn newest(all: &[Listed], database: &str, until_ms: Option<u64>, repository:
     Ok(Choice { id: best.id.clone(), warnings })
 }
 
+/// Refuses to pick the newest snapshot of `database` if one is dated in the future: then the dates do not show the order.
+pub fn check_dates(all: &[Listed], database: &str, now_ms: u64) -> Result<()> {
+    let mut own = all.iter().filter_map(|one| one.summary.as_ref()).filter(|one| one.database == database);
+    match own.find(|one| one.content == Content::All && one.backup_time_ms > now_ms + MAX_CLOCK_SKEW_MS) {
+        None => Ok(()),
+        Some(future) => Err(Error::conflict(format!(
+            "Cannot tell the newest snapshot of database '{database}': {} is dated in the future, so a clock is or was wrong. \
+             Give an AS OF time, or name a snapshot with RESTORE SNAPSHOT",
+            future.id
+        ))),
+    }
+}
+
 fn order(summary: &SnapshotSummary) -> (&str, u64, &str) {
     (summary.id.timestamp(), summary.backup_time_ms, summary.id.label())
 }
@@ -121,7 +136,13 @@ mod tests {
 
     fn unread(label: &str, ms: u64, status: SnapshotStatus) -> Listed {
         let entry = SnapshotEntry { label: label.to_owned(), timestamp: timestamp_text(ms), status };
-        Listed { entry, summary: None, damage: (status == Complete).then(|| Error::corrupt("damaged")), held: false }
+        Listed {
+            entry,
+            summary: None,
+            damage: (status == Complete).then(|| Error::corrupt("damaged")),
+            held: false,
+            health: Default::default(),
+        }
     }
 
     fn with(label: &str, ms: u64, change: fn(&mut SnapshotSummary)) -> Listed {
@@ -137,6 +158,7 @@ mod tests {
             reused_bytes: 0,
             schedule: None,
             partial: false,
+            database_properties: Default::default(),
         };
         change(&mut summary);
         Listed { summary: Some(summary), damage: None, ..unread(label, ms, Complete) }
@@ -149,6 +171,13 @@ mod tests {
     /// The chosen label, or the error.
     fn chosen(all: &[Listed], until_ms: Option<u64>) -> String {
         newest(all, "d", until_ms, "r").map_or_else(|error| error.to_string(), |choice| choice.id.label().to_owned())
+    }
+
+    #[test]
+    fn a_snapshot_from_the_future_makes_the_newest_one_uncertain() {
+        let all = [good("now", 1_000), good("future", 2 * MAX_CLOCK_SKEW_MS)];
+        assert!(check_dates(&all, "d", 1_000).unwrap_err().message().contains("'future'"));
+        assert!(check_dates(&all, "d", MAX_CLOCK_SKEW_MS).is_ok() && check_dates(&all, "other", 1_000).is_ok());
     }
 
     #[test]

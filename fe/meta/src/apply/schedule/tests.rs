@@ -112,7 +112,8 @@ fn a_rename_during_a_job_is_followed_and_empty_databases_are_skipped() {
         sample.ok(&Command::Define(rename));
         finish(&mut sample, job);
         sample.ok(&command(ScheduleChange::Run));
-        assert_eq!(record(&sample).targets.len(), 1);
+        let global = database.is_none().then_some(crate::catalog::schedule::GLOBAL);
+        assert!(record(&sample).targets.keys().eq(global.into_iter().chain(["new"])));
         assert!(record(&sample).targets["new"].success.is_some());
     }
 }

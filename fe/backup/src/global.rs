@@ -1,0 +1,189 @@
+//! What a global snapshot holds, and what restoring one changes. Pure.
+
+use coffer_fe_meta::account::{AccountName, Privilege, Rights, Role, User};
+use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::catalog::schedule::ScheduleSpec;
+use coffer_fe_meta::command::{GlobalRestore, NewRepository, RestoredSchedule};
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::Properties;
+use coffer_stdx::secret::is_secret_key;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The content of a global snapshot. It has password hashes and may have credentials, so it has no `Debug`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Content {
+    users: BTreeMap<String, User>,
+    roles: BTreeMap<String, Role>,
+    repositories: Vec<SavedRepository>,
+    schedules: Vec<SavedSchedule>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct SavedRepository {
+    #[serde(flatten)]
+    definition: Repository,
+    /// The names of the secret properties that were left out.
+    omitted: Vec<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct SavedSchedule {
+    repository: String,
+    spec: ScheduleSpec,
+}
+
+/// What a restore does with one object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// ROLE, USER, REPOSITORY or SCHEDULE.
+    pub kind: &'static str,
+    /// The object's name.
+    pub name: String,
+    /// CREATE, REPLACE, UNCHANGED, KEEP or SKIP.
+    pub action: &'static str,
+    /// Why, or what remains to be done.
+    pub detail: String,
+}
+
+/// The circumstances of a restore.
+#[derive(Debug, Clone, Copy)]
+pub struct Options {
+    /// Replace users and roles that exist and differ.
+    pub overwrite: bool,
+    /// Whether the caller holds NODE_PRIV, without which ADMIN must not hand it out or change its holders.
+    pub holds_node: bool,
+    /// Milliseconds since the epoch.
+    pub now_ms: u64,
+}
+
+/// A planned restore.
+#[derive(Default)]
+pub struct Plan {
+    /// The command. Repository properties are in plain text, and schedules have no id yet.
+    pub restore: GlobalRestore,
+    /// One entry per object of the snapshot.
+    pub changes: Vec<Change>,
+}
+
+impl Content {
+    /// Captures a cluster. Credentials are included only if `decrypt` is given, which returns properties in plain text.
+    pub fn of(state: &State, decrypt: Option<&dyn Fn(&Properties) -> Result<Properties>>) -> Result<Content> {
+        let mut content = Content { users: state.users.clone(), roles: state.roles.clone(), ..Content::default() };
+        for repository in state.repositories.values() {
+            let (mut definition, mut omitted) = (repository.clone(), Vec::new());
+            match decrypt {
+                Some(decrypt) => definition.properties = decrypt(&repository.properties)?,
+                None => omitted
+                    .extend(definition.properties.extract_if(.., |key, _| is_secret_key(key)).map(|(key, _)| key)),
+            }
+            content.repositories.push(SavedRepository { definition, omitted });
+        }
+        for schedule in state.schedules.values() {
+            let repository = crate::schedule::statement::repository_name(state, &schedule.spec);
+            content.schedules.push(SavedSchedule { repository, spec: schedule.spec.clone() });
+        }
+        Ok(content)
+    }
+
+    /// Plans its restore into `state`.
+    pub fn plan(&self, state: &State, options: Options) -> Plan {
+        let mut plan = Plan::default();
+        let mut roles = state.roles.clone();
+        for (name, role) in &self.roles {
+            let existing = state.roles.get(name);
+            let has_node = existing.into_iter().chain([role]).any(|role| role.grants.global.contains(&Privilege::Node));
+            let (action, detail) = decide(existing.map(|old| old == role), has_node, options);
+            match action {
+                "CREATE" => drop(plan.restore.new_roles.insert(name.clone(), role.clone())),
+                "REPLACE" => drop(plan.restore.replaced_roles.insert(name.clone(), role.clone())),
+                _ => {}
+            }
+            plan.note("ROLE", name, action, detail);
+        }
+        roles.extend(plan.restore.new_roles.clone().into_iter().chain(plan.restore.replaced_roles.clone()));
+        for (key, user) in &self.users {
+            let (name, existing) = (AccountName::from_key(key), state.users.get(key));
+            let holds_node = |user| Rights::of(user, name.is_root(), &roles).holds(Privilege::Node);
+            let has_node = existing.into_iter().chain([user]).any(holds_node);
+            let is_equal = existing.map(|old| *old == User { id: old.id, ..user.clone() });
+            let (action, detail) = decide(is_equal, has_node, options);
+            match action {
+                "CREATE" => drop(plan.restore.new_users.insert(key.clone(), user.clone())),
+                "REPLACE" => drop(plan.restore.replaced_users.insert(key.clone(), user.clone())),
+                _ => {}
+            }
+            plan.note("USER", &name.to_string(), action, detail);
+        }
+        self.repositories.iter().for_each(|saved| plan.add_repository(state, saved, options.now_ms));
+        self.schedules.iter().for_each(|saved| plan.add_schedule(state, saved));
+        plan
+    }
+}
+
+/// The action for a user or role. `is_equal` is `None` if none of that name exists.
+fn decide(is_equal: Option<bool>, has_node: bool, options: Options) -> (&'static str, &'static str) {
+    match is_equal {
+        Some(true) => ("UNCHANGED", ""),
+        Some(false) if !options.overwrite => {
+            ("KEEP", "it exists with another password or other privileges; set \"overwrite\" = \"true\" to replace it")
+        }
+        _ if has_node && !options.holds_node => ("SKIP", "it holds NODE_PRIV; run the restore as root"),
+        Some(false) => ("REPLACE", ""),
+        None => ("CREATE", ""),
+    }
+}
+
+impl Plan {
+    fn note(&mut self, kind: &'static str, name: &str, action: &'static str, detail: &str) {
+        self.changes.push(Change { kind, name: name.to_owned(), action, detail: detail.to_owned() });
+    }
+
+    fn add_repository(&mut self, state: &State, saved: &SavedRepository, now_ms: u64) {
+        let Repository { name, remote_name, read_only, access, location, properties, limits, .. } =
+            saved.definition.clone();
+        let (action, detail) = match (state.find_repository(&name), &access) {
+            (Some(old), _) if (&old.location, &old.remote_name) == (&location, &remote_name) => {
+                ("UNCHANGED", String::new())
+            }
+            (Some(_), _) => ("KEEP", format!("a repository of this name exists, but not at {location}")),
+            (None, Access::Broker(broker)) if !state.brokers.contains_key(broker) => {
+                ("SKIP", format!("broker {broker} does not exist; add it and run the restore again"))
+            }
+            (None, _) if saved.omitted.is_empty() => ("CREATE", String::new()),
+            (None, _) => {
+                let omitted = saved.omitted.join(", ");
+                ("CREATE", format!("the snapshot is not encrypted and lacks {omitted}; use ALTER REPOSITORY"))
+            }
+        };
+        self.note("REPOSITORY", &name, action, &detail);
+        if action == "CREATE" {
+            let new = NewRepository { name, remote_name, read_only, access, location, properties, now_ms, limits };
+            self.restore.repositories.push(new);
+        }
+    }
+
+    fn add_schedule(&mut self, state: &State, saved: &SavedSchedule) {
+        let SavedSchedule { repository, spec } = saved.clone();
+        let created = self.restore.repositories.iter().find(|new| new.name == repository).map(|new| new.read_only);
+        let read_only = created.or_else(|| state.find_repository(&repository).map(|old| old.read_only));
+        let (action, detail) = match state.find_schedule(&spec.name) {
+            Some(old) if old.spec == ScheduleSpec { repository: old.spec.repository, ..spec.clone() } => {
+                ("UNCHANGED", String::new())
+            }
+            Some(_) => ("KEEP", "a different schedule of this name exists".to_owned()),
+            None if read_only != Some(false) => {
+                ("SKIP", format!("repository {repository} is missing or READ ONLY; fix that and run the restore again"))
+            }
+            None => ("CREATE", "paused; use RESUME BACKUP SCHEDULE once the databases are restored".to_owned()),
+        };
+        self.note("SCHEDULE", &spec.name, action, &detail);
+        if action == "CREATE" {
+            self.restore.schedules.push(RestoredSchedule { id: String::new(), repository, spec });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

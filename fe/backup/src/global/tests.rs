@@ -1,0 +1,114 @@
+//! Plans restores of global snapshots and applies them.
+
+use super::*;
+use coffer_fe_meta::account::Grants;
+use coffer_fe_meta::apply::apply;
+use coffer_fe_meta::catalog::schedule::{Selection, Timing};
+use coffer_fe_meta::command::{Command, ScheduleChange};
+
+fn cluster() -> State {
+    let mut state = State::default();
+    apply(&mut state, &Command::Bootstrap { cluster_id: "c".to_owned() }).into_result().unwrap();
+    state
+}
+
+/// A user with a role, one with NODE_PRIV, a root password, a repository with a secret, and a schedule.
+fn source() -> State {
+    let mut state = cluster();
+    state.roles.insert("reader".to_owned(), Role { grants: Grants::global(&[Privilege::Select]) });
+    state
+        .users
+        .insert("app".to_owned(), User { sha1: Some([1; 20]), roles: ["reader".to_owned()].into(), ..User::default() });
+    state.users.insert("ops".to_owned(), User { grants: Grants::global(&[Privilege::Node]), ..User::default() });
+    state.users.get_mut("root").unwrap().sha1 = Some([2; 20]);
+    let properties =
+        [("s3.region", "x"), ("s3.secret_key", "sealed")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
+    let (name, remote_name, location) = ("r".to_owned(), "r".to_owned(), "s3://b".to_owned());
+    let new = NewRepository {
+        name,
+        remote_name,
+        read_only: false,
+        access: Access::S3,
+        location,
+        properties,
+        now_ms: 1,
+        limits: None,
+    };
+    apply(&mut state, &Command::CreateRepository(new)).into_result().unwrap();
+    apply(&mut state, &Command::CreateDatabase { name: "d".to_owned() }).into_result().unwrap();
+    let spec = ScheduleSpec {
+        name: "s".to_owned(),
+        database: Some("d".to_owned()),
+        repository: state.repository("r").unwrap().id,
+        selection: Selection::default(),
+        timing: Timing::Cron("0 * * * *".to_owned()),
+        properties: BTreeMap::new(),
+    };
+    let change = ScheduleChange::Create(Box::new(spec));
+    apply(&mut state, &Command::Schedule { id: "1".to_owned(), change, now_ms: 1 }).into_result().unwrap();
+    state
+}
+
+fn restore(content: &Content, state: &mut State, overwrite: bool, holds_node: bool) -> BTreeMap<String, &'static str> {
+    let Plan { restore, changes } = content.plan(state, Options { overwrite, holds_node, now_ms: 2 });
+    apply(state, &Command::RestoreGlobal { restore: Box::new(restore), now_ms: 2 }).into_result().unwrap();
+    changes.into_iter().map(|change| (change.name, change.action)).collect()
+}
+
+#[test]
+fn existing_accounts_are_kept_unless_overwritten_and_node_priv_needs_root() {
+    let (content, mut state) = (Content::of(&source(), None).unwrap(), cluster());
+    let actions = restore(&content, &mut state, false, false);
+    let of = ["'app'@'%'", "'ops'@'%'", "'root'@'%'", "'admin'@'%'", "reader", "r", "s"].map(|name| actions[name]);
+    assert_eq!(of, ["CREATE", "SKIP", "KEEP", "UNCHANGED", "CREATE", "CREATE", "CREATE"]);
+    assert!(state.users["app"].roles.contains("reader") && !state.users["root"].has_password());
+    assert!(state.find_schedule("s").unwrap().paused);
+    assert_eq!(restore(&content, &mut state, true, false)["'root'@'%'"], "SKIP");
+    assert_eq!(restore(&content, &mut state, true, true)["'root'@'%'"], "REPLACE");
+    assert!(state.users["root"].has_password() && state.users.contains_key("ops"));
+    assert!(restore(&content, &mut state, true, true).values().all(|action| *action == "UNCHANGED"));
+}
+
+#[test]
+fn credentials_are_saved_only_on_request() {
+    let decrypt = |sealed: &Properties| -> Result<Properties> {
+        Ok(sealed.iter().map(|(key, value)| (key.clone(), value.replace("sealed", "plain"))).collect())
+    };
+    let secret = |content: &Content| {
+        let mut state = cluster();
+        restore(content, &mut state, false, true);
+        state.repository("r").unwrap().properties.get("s3.secret_key").cloned()
+    };
+    let without = Content::of(&source(), None).unwrap();
+    assert!(secret(&without).is_none() && !serde_json::to_string(&without).unwrap().contains("sealed"));
+    assert_eq!(secret(&Content::of(&source(), Some(&decrypt)).unwrap()).as_deref(), Some("plain"));
+}
+
+#[test]
+fn a_refused_restore_changes_nothing() {
+    let (content, mut state) = (Content::of(&source(), None).unwrap(), cluster());
+    let plan = content.plan(&state, Options { overwrite: false, holds_node: true, now_ms: 2 });
+    state.users.insert("ops".to_owned(), User::default());
+    let before = state.clone();
+    let refused = apply(&mut state, &Command::RestoreGlobal { restore: Box::new(plan.restore), now_ms: 2 });
+    assert!(refused.into_result().unwrap_err().message().contains("created meanwhile") && state == before);
+}
+
+/// The content is a stored format.
+#[test]
+fn the_first_format_is_still_read() {
+    let content: Content = serde_json::from_str(include_str!("golden.json")).unwrap();
+    let mut state = cluster();
+    restore(&content, &mut state, true, true);
+    assert_eq!(state.users["app"].sha1, Some([1; 20]));
+    assert_eq!(state.roles, source().roles);
+    assert_eq!(state.repository("r").unwrap().location, "s3://b");
+    assert_eq!(state.find_schedule("s").unwrap().spec.timing, Timing::Cron("0 * * * *".to_owned()));
+}
+
+#[test]
+#[ignore = "writes the fixture, which only a new format may do"]
+fn write_golden() {
+    let text = serde_json::to_string(&Content::of(&source(), None).unwrap()).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/global/golden.json"), text + "\n").unwrap();
+}

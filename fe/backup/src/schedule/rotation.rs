@@ -1,0 +1,57 @@
+//! Continuous verification: after each run, a schedule reads the next share of its packs.
+
+use super::properties::Options;
+use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarget};
+use coffer_fe_meta::jobs::JobRef;
+use coffer_fe_meta::state::State;
+
+/// Whether a turn should start. It waits for the other databases of the same run, unless the next run overtakes them.
+pub(super) fn is_due(state: &State, schedule: &Schedule) -> bool {
+    let is_active = |job| state.job(job).is_some_and(JobRef::is_active);
+    let is_idle =
+        || schedule.targets.values().all(|target| target.ticket.is_none() && !target.job.is_some_and(is_active));
+    let rotation = &schedule.rotation;
+    rotation.backups > 0
+        && schedule.spec.verifies()
+        && !rotation.job.is_some_and(is_active)
+        && (rotation.backups >= schedule.targets.len() as u64 || is_idle())
+}
+
+/// The job for the next turn, or `None` if the schedule does not verify.
+pub fn next_turn(schedule: &Schedule, now_ms: u64, default_timeout_s: u64) -> Option<VerifySpec> {
+    let options = Options::parse(&schedule.spec.properties).ok()?;
+    let rotation = &schedule.rotation;
+    let elapsed_ms = now_ms.abs_diff(rotation.turn_ms.unwrap_or(schedule.created_ms));
+    let last = last_position(rotation.position, elapsed_ms, options.verify_every_ms?);
+    Some(VerifySpec {
+        repository: schedule.spec.repository,
+        target: VerifyTarget::Schedule { id: schedule.id.clone(), name: schedule.spec.name.clone() },
+        mode: VerifyMode::Full,
+        share: Share::Turn { first: rotation.position, last, cycle: rotation.cycle },
+        timeout_s: options.timeout_s.unwrap_or(default_timeout_s),
+    })
+}
+
+/// The share is one in as many turns as fit in the period whole, so that a pass never takes longer than the period.
+fn last_position(first: u64, elapsed_ms: u64, period_ms: u64) -> u64 {
+    let turns = (period_ms / elapsed_ms.max(1)).max(1);
+    first.saturating_add(u64::MAX / turns)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_ends_within_the_period_and_reads_no_more_than_it_must() {
+        const PERIOD: u64 = 7 * 86_400_000;
+        for interval in [60_000, 3_600_000, 3_600_007, 86_400_000, PERIOD * 2 / 3, PERIOD, 5 * PERIOD] {
+            let (mut position, mut turns) = (Some(0), 0);
+            while let Some(first) = position {
+                (position, turns) = (last_position(first, interval, PERIOD).checked_add(1), turns + 1);
+            }
+            assert_eq!(turns, (PERIOD / interval).max(1), "{interval}");
+        }
+    }
+}

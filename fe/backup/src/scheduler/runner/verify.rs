@@ -1,0 +1,202 @@
+//! The tasks of VERIFY and REPAIR. The leader reads the metadata, and backends read and rewrite the packs.
+
+use super::{Runner, gone, unexpected};
+use crate::action::{Fact, Key};
+use crate::common::TASKS_PER_BACKEND;
+use crate::verify::{batches, request, result};
+use crate::verify_state::{Batch, Listing};
+use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
+use coffer_proto::ids::{BackendId, JobId};
+use coffer_proto::v1::task::Work;
+use coffer_proto::v1::task_result::Output;
+use coffer_proto::v1::{self, PackCheck};
+use coffer_repo::PackId;
+use coffer_repo::verify::{Examiner, Inventory, PackContents, PackDamage, Stamp, Verified};
+use coffer_stdx::{Error, Result};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::Mutex;
+
+/// Tasks that examine suspects at a time.
+const EXAMINATIONS: usize = 4;
+/// Backends that a result names because they could not help with a repair.
+const MAX_NAMED_BACKENDS: usize = 10;
+
+/// What the tasks of one job share under one leader.
+#[derive(Default)]
+pub(crate) struct Verification {
+    inventory: Mutex<Arc<Inventory>>,
+    batches: Mutex<Vec<Vec<PackContents>>>,
+    suspects: Mutex<BTreeSet<PackId>>,
+    repaired: Mutex<BTreeSet<PackId>>,
+}
+
+impl Runner {
+    fn verify_job(&self, id: JobId) -> Result<VerifyJob> {
+        self.meta.view(|state| state.verifications.get(&id).cloned()).ok_or_else(|| gone(id))
+    }
+
+    fn all_backends(&self) -> Vec<BackendId> {
+        self.meta.view(|state| state.backends.keys().copied().collect())
+    }
+
+    pub(super) async fn inventory(&self, id: JobId, from: u64) -> Result<Fact> {
+        let job = self.verify_job(id)?;
+        self.verification.batches.lock().await.clear();
+        let repository = self.open((id, Key::Inventory(from)), job.spec.repository).await?;
+        let mut inventory = repository.inventory(&request::of(&job.spec), from).await?;
+        let wanted = self.all_backends().len() * TASKS_PER_BACKEND;
+        let packs = std::mem::take(&mut inventory.packs);
+        let split = batches::split(packs, wanted, |pack| (pack.contents.bytes, pack.contents.blobs.len()));
+        let batches = split.iter().map(|packs| Batch {
+            last: packs.last().map_or(from, |pack| pack.position),
+            bytes: packs.iter().map(|pack| pack.contents.bytes).sum(),
+        });
+        let listing = Listing {
+            batches: batches.collect(),
+            next: inventory.next,
+            total_bytes: inventory.selected_bytes,
+            skipped_bytes: inventory.skipped_bytes,
+            committed_ms: inventory.newest_ms,
+        };
+        let contents = split.into_iter().map(|packs| packs.into_iter().map(|pack| pack.contents).collect());
+        *self.verification.batches.lock().await = contents.collect();
+        *self.verification.inventory.lock().await = Arc::new(inventory);
+        Ok(Fact::Listed(listing))
+    }
+
+    pub(super) async fn check(&self, id: JobId, backend: BackendId, number: u32) -> Result<Fact> {
+        let job = self.verify_job(id)?;
+        let packs = self.verification.batches.lock().await.get(number as usize).cloned();
+        let packs = packs.ok_or_else(|| Error::bug(format!("job {id} has no batch {number}")))?;
+        let check = if job.spec.mode == VerifyMode::Quick { PackCheck::Quick } else { PackCheck::Full };
+        let checked = self.check_on(&job, Key::Check(number), backend, check, &packs, &[]).await?;
+        let suspects: Vec<PackId> = checked.suspects.iter().map(|id| PackId::from_slice(id)).collect::<Result<_>>()?;
+        self.verification.suspects.lock().await.extend(&suspects);
+        Ok(Fact::Checked(suspects.iter().map(PackId::to_string).collect()))
+    }
+
+    async fn check_on(
+        &self,
+        job: &VerifyJob,
+        key: Key,
+        backend: BackendId,
+        check: PackCheck,
+        packs: &[PackContents],
+        damage: &[PackDamage],
+    ) -> Result<v1::PacksChecked> {
+        let (storage, repository) = self.storage((job.id, key), job.spec.repository, Some(backend))?;
+        let encoding = |error| Error::bug(format!("encode a list of packs: {error}"));
+        let work = Work::CheckPacks(v1::CheckPacks {
+            storage: Some(storage),
+            repository,
+            check: check.into(),
+            packs: serde_json::to_string(packs).map_err(encoding)?,
+            damage: serde_json::to_string(damage).map_err(encoding)?,
+        });
+        // A backend would answer a repeated id from its earlier result.
+        let id = format!("{}/{}", key.name_of(job.id), self.backends.unique());
+        match self.send(job.id, (key, backend), id, work).await? {
+            Some(Output::PacksChecked(checked)) => Ok(checked),
+            other => Err(unexpected(backend, "CheckPacks", other.as_ref())),
+        }
+    }
+
+    pub(super) async fn conclude(&self, id: JobId) -> Result<Fact> {
+        let job = self.verify_job(id)?;
+        let mut suspects = self.verification.suspects.lock().await.clone();
+        for pack in job.checkpoint.iter().flat_map(|checkpoint| &checkpoint.suspects) {
+            suspects.insert(pack.parse()?);
+        }
+        let read_only =
+            self.meta.view(|state| state.repositories.get(&job.spec.repository).is_some_and(|r| r.read_only));
+        let verified =
+            job.completed_cycle().map(|cycle| Verified { since_ms: cycle.since_ms, committed_ms: cycle.committed_ms });
+        let stamp = (!read_only).then_some(Stamp { checked_ms: job.times.created, verified });
+        let inventory = Arc::clone(&*self.verification.inventory.lock().await);
+        let examiner = OnBackends { runner: self, job: &job, unavailable: Mutex::default() };
+        let repository = self.open((id, Key::Conclude), job.spec.repository).await?;
+        let mut report = repository.conclude(&inventory, suspects, &examiner, stamp).await?;
+        if read_only {
+            report.warnings.push("The repository is READ ONLY, so SHOW SNAPSHOT does not show this result".to_owned());
+        }
+        if report.damaged_objects > 0 {
+            let unavailable = examiner.unavailable.into_inner().into_iter().take(MAX_NAMED_BACKENDS);
+            let warn = |(backend, error)| format!("Backend {backend} may have the missing files, but failed: {error}");
+            report.warnings.extend(unavailable.map(warn));
+        }
+        let repaired = self.verification.repaired.lock().await.len() as u64;
+        Ok(Fact::Concluded(result::of(report, repaired)))
+    }
+}
+
+/// Diagnoses suspects on any backend. A repair then offers what is lost to each backend in turn.
+struct OnBackends<'a> {
+    runner: &'a Runner,
+    job: &'a VerifyJob,
+    unavailable: Mutex<BTreeMap<BackendId, Error>>,
+}
+
+impl Examiner for OnBackends<'_> {
+    fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>> {
+        let batches = batches::split(packs, EXAMINATIONS, |pack| (0, pack.blobs.len())).into_iter().enumerate();
+        let tasks: Vec<_> = batches.map(|(number, packs)| self.examine_batch(number, packs).boxed()).collect();
+        stream::iter(tasks).buffer_unordered(EXAMINATIONS).try_concat().boxed()
+    }
+}
+
+impl OnBackends<'_> {
+    async fn examine_batch(&self, number: usize, mut packs: Vec<PackContents>) -> Result<Vec<PackDamage>> {
+        let mut backends = self.runner.all_backends();
+        let first = number % backends.len().max(1);
+        backends.rotate_left(first);
+        let mut damage = self.diagnose(&backends, &packs).await?;
+        if self.job.spec.mode != VerifyMode::Repair {
+            return Ok(damage);
+        }
+        let mut healed: BTreeSet<PackId> = damage.iter().map(|found| found.pack).collect();
+        for backend in backends {
+            packs.retain(|pack| damage.iter().any(|found| found.pack == pack.id));
+            if packs.is_empty() {
+                break;
+            }
+            match self.run(backend, PackCheck::Repair, &packs, &damage).await {
+                Ok(remaining) => damage = remaining,
+                Err(error) => {
+                    self.unavailable.lock().await.insert(backend, error);
+                    // It may have rewritten some packs before it failed.
+                    damage = self.diagnose(&self.runner.all_backends(), &packs).await?;
+                }
+            }
+        }
+        healed.retain(|pack| damage.iter().all(|found| found.pack != *pack));
+        self.runner.verification.repaired.lock().await.extend(healed);
+        Ok(damage)
+    }
+
+    /// On the first of `backends` that answers.
+    async fn diagnose(&self, backends: &[BackendId], packs: &[PackContents]) -> Result<Vec<PackDamage>> {
+        let mut outcome = Err(Error::unavailable("no backend is alive to read the packs; see SHOW BACKENDS"));
+        for backend in backends.iter().filter(|backend| self.runner.backends.alive(**backend)) {
+            outcome = self.run(*backend, PackCheck::Diagnose, packs, &[]).await;
+            if !outcome.as_ref().is_err_and(|error| error.kind().is_transient()) {
+                break;
+            }
+        }
+        outcome
+    }
+
+    async fn run(
+        &self,
+        backend: BackendId,
+        check: PackCheck,
+        packs: &[PackContents],
+        damage: &[PackDamage],
+    ) -> Result<Vec<PackDamage>> {
+        let checked = self.runner.check_on(self.job, Key::Conclude, backend, check, packs, damage).await?;
+        serde_json::from_str(&checked.damage)
+            .map_err(|error| Error::bug(format!("read the damage that backend {backend} reported: {error}")))
+    }
+}

@@ -1,0 +1,105 @@
+//! What a verification does next: list packs, have backends check them, and conclude.
+
+use crate::action::{Action, Key, Task};
+use crate::cluster_status::Facts;
+use crate::common::{self, TASKS_PER_BACKEND};
+use crate::runtime_state::{Memory, Readiness};
+use crate::verify_state::Listing;
+use coffer_fe_meta::catalog::verify::{Checkpoint, VerifyJob};
+use coffer_fe_meta::command::{Command, VerifyChange};
+use coffer_proto::ids::BackendId;
+use std::collections::BTreeMap;
+
+/// A checkpoint is written once this many more bytes have been checked, or a hundredth of the job if that is more.
+const CHECKPOINT_BYTES: u64 = 1 << 30;
+/// With more suspects than this no checkpoint is written, and a new leader repeats the work since the last one.
+const MAX_RECORDED_SUSPECTS: usize = 10_000;
+
+/// The next actions of a job that is not over.
+pub fn plan(job: &VerifyJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
+    let propose = |change| vec![Action::Propose(Command::Verify { change, now_ms: facts.now_ms })];
+    if let Some(error) = &memory.fatal {
+        return common::cancel(job.id, error, facts.now_ms);
+    }
+    if let Some(result) = &memory.verifying.result {
+        return propose(VerifyChange::Finish { job: job.id, result: result.clone() });
+    }
+    let deadline = facts.deadline(job.spec.timeout_s);
+    if facts.now_ms >= deadline {
+        let text = format!("verify job {} did not end within {} s", job.id, job.spec.timeout_s);
+        return common::cancel(job.id, &common::too_late(text, memory), facts.now_ms);
+    }
+    let tally = common::tally(job.id, job.used_ms, facts);
+    if matches!(tally, Action::Propose(_)) {
+        return vec![tally];
+    }
+    let mut actions = vec![Action::WakeAt(deadline), tally];
+    let here = |key| Task { key, backend: None, tablets: Vec::new() };
+    let Some(listing) = &memory.verifying.listing else {
+        let from = job.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.position);
+        common::start(memory, facts, here(Key::Inventory(from)), &mut actions);
+        return actions;
+    };
+    if let Some(checkpoint) = checkpoint(job, listing, memory) {
+        return propose(VerifyChange::Checkpoint { job: job.id, checkpoint });
+    }
+    if memory.verifying.checked.len() < listing.batches.len() {
+        check(listing, memory, facts, &mut actions);
+    } else {
+        common::start(memory, facts, here(listing.next.map_or(Key::Conclude, Key::Inventory)), &mut actions);
+    }
+    actions
+}
+
+/// The checkpoint to write now, if one is due.
+fn checkpoint(job: &VerifyJob, listing: &Listing, memory: &Memory) -> Option<Checkpoint> {
+    let Some(known) = &job.checkpoint else {
+        let (total_bytes, committed_ms) = (listing.total_bytes, listing.committed_ms);
+        return Some(Checkpoint { total_bytes, committed_ms, ..Checkpoint::default() });
+    };
+    let verifying = &memory.verifying;
+    let leading = (0..).zip(&listing.batches).take_while(|(number, _)| verifying.checked.contains(number));
+    let (last, bytes) = leading.fold((None, 0), |(_, bytes), (_, batch)| (Some(batch.last), bytes + batch.bytes));
+    let (position, checked_bytes) = (last?.checked_add(1)?, listing.skipped_bytes + bytes);
+    let is_due = position > known.position
+        && checked_bytes.saturating_sub(known.checked_bytes) >= CHECKPOINT_BYTES.max(listing.total_bytes / 100)
+        && known.suspects.len() + verifying.suspects.len() <= MAX_RECORDED_SUSPECTS;
+    is_due.then(|| Checkpoint {
+        position,
+        suspects: &known.suspects | &verifying.suspects,
+        checked_bytes,
+        total_bytes: listing.total_bytes,
+        committed_ms: known.committed_ms,
+    })
+}
+
+/// Starts batches in order on the least busy backends. A batch that failed goes to another backend if there is one.
+fn check(listing: &Listing, memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) {
+    let live = facts.backends.keys().copied().filter(|backend| facts.up(*backend));
+    let mut load: BTreeMap<BackendId, usize> = live.map(|backend| (backend, memory.running_on(backend))).collect();
+    for number in (0..listing.batches.len() as u32).filter(|number| !memory.verifying.checked.contains(number)) {
+        let key = Key::Check(number);
+        match memory.readiness(key, facts.now_ms) {
+            Readiness::Ready => {}
+            Readiness::After(at) => {
+                actions.push(Action::WakeAt(at));
+                continue;
+            }
+            Readiness::Running | Readiness::Done => continue,
+        }
+        let failed_on = memory.tasks.get(&key).and_then(|task| task.backend).filter(|_| load.len() > 1);
+        let free =
+            load.iter_mut().filter(|(backend, count)| **count < TASKS_PER_BACKEND && Some(**backend) != failed_on);
+        match free.min_by_key(|(_, count)| **count) {
+            Some((backend, count)) => {
+                *count += 1;
+                actions.push(Action::Start(Task { key, backend: Some(*backend), tablets: Vec::new() }));
+            }
+            None if failed_on.is_none() => return,
+            None => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

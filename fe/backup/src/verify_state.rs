@@ -1,0 +1,50 @@
+//! What the leader remembers of a running verification.
+
+use coffer_fe_meta::catalog::verify::VerifyResult;
+use std::collections::BTreeSet;
+
+/// An inventory, split into tasks. The pack lists stay with the runner.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Listing {
+    /// In position order.
+    pub batches: Vec<Batch>,
+    /// Where the next inventory starts, if packs remain.
+    pub next: Option<u64>,
+    /// The size of all selected packs.
+    pub total_bytes: u64,
+    /// The size of those before the first batch.
+    pub skipped_bytes: u64,
+    /// When the newest snapshot was committed, by the store's clock.
+    pub committed_ms: u64,
+}
+
+/// The packs of one task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Batch {
+    /// The position of the last one.
+    pub last: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// A new leader starts with the default and the job's checkpoint.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verifying {
+    /// The current inventory.
+    pub listing: Option<Listing>,
+    /// Its finished batches.
+    pub checked: BTreeSet<u32>,
+    /// The ids of the packs that failed their check.
+    pub suspects: BTreeSet<String>,
+    /// The conclusion.
+    pub result: Option<VerifyResult>,
+}
+
+impl Verifying {
+    /// The size of the packs checked so far.
+    pub fn checked_bytes(&self) -> u64 {
+        let Some(listing) = &self.listing else { return 0 };
+        let done = self.checked.iter().filter_map(|number| listing.batches.get(*number as usize));
+        listing.skipped_bytes + done.map(|batch| batch.bytes).sum::<u64>()
+    }
+}

@@ -1,0 +1,48 @@
+//! RESTORE GLOBAL SNAPSHOT: adds accounts and definitions in one entry, or nothing.
+
+use super::{cluster, schedule};
+use crate::account::User;
+use crate::catalog::schedule::ScheduleSpec;
+use crate::command::{GlobalRestore, Outcome};
+use crate::error::{Error, Result};
+use crate::limits;
+use crate::state::State;
+use std::collections::BTreeMap;
+
+pub(super) fn restore(state: &mut State, restore: &GlobalRestore, now_ms: u64) -> Result<Outcome> {
+    let mut next = state.clone();
+    check_new("role", &restore.new_roles, &next.roles)?;
+    check_new("user", &restore.new_users, &next.users)?;
+    next.roles.extend(restore.new_roles.clone().into_iter().chain(restore.replaced_roles.clone()));
+    for (key, user) in restore.new_users.iter().chain(&restore.replaced_users) {
+        // A replaced account keeps its id and with it its sessions, one of which may be running this statement.
+        let id = next.users.get(key).map(|old| old.id).unwrap_or_else(|| Some(next.take_id()));
+        let roles = user.roles.iter().filter(|role| next.is_role(role)).cloned().collect();
+        next.users.insert(key.clone(), User { id, roles, ..user.clone() });
+    }
+    if next.users.len() > limits::MAX_USERS || next.roles.len() > limits::MAX_ROLES {
+        return Err(Error::limit(format!(
+            "Cannot restore the global snapshot: a cluster has at most {} users and {} roles; drop some first",
+            limits::MAX_USERS,
+            limits::MAX_ROLES
+        )));
+    }
+    for repository in &restore.repositories {
+        cluster::create_repository(&mut next, repository)?;
+    }
+    for restored in &restore.schedules {
+        let spec = ScheduleSpec { repository: next.repository(&restored.repository)?.id, ..restored.spec.clone() };
+        schedule::insert(&mut next, &restored.id, &spec, now_ms)?.paused = true;
+    }
+    *state = next;
+    Ok(Outcome::Done)
+}
+
+fn check_new<T>(kind: &str, new: &BTreeMap<String, T>, existing: &BTreeMap<String, T>) -> Result<()> {
+    match new.keys().find(|name| existing.contains_key(*name)) {
+        None => Ok(()),
+        Some(name) => Err(Error::conflict(format!(
+            "Cannot restore the global snapshot: {kind} '{name}' was created meanwhile; run the statement again"
+        ))),
+    }
+}

@@ -1,0 +1,177 @@
+//! VERIFY and REPAIR jobs, and how their results reach their schedule and repository.
+
+use super::job::{keep_newest, unknown};
+use crate::catalog::job::JobTimes;
+use crate::catalog::schedule::Failure;
+use crate::catalog::verify::{Share, VerifyJob, VerifyMode, VerifySpec, VerifyState};
+use crate::command::{Outcome, VerifyChange};
+use crate::error::{self, Error, Result};
+use crate::jobs::JobRef;
+use crate::limits;
+use crate::state::State;
+use coffer_proto::ids::JobId;
+
+pub(super) fn change(state: &mut State, change: &VerifyChange, now_ms: u64) -> Result<Outcome> {
+    match change {
+        VerifyChange::Create(spec) => return create(state, spec, now_ms).map(|id| Outcome::Created(id.0)),
+        VerifyChange::Checkpoint { job, checkpoint } => {
+            let job = active(state, *job)?;
+            if job.checkpoint.as_ref().is_none_or(|known| known.position < checkpoint.position) {
+                job.checkpoint = Some(checkpoint.clone());
+            }
+            job.state = VerifyState::Running;
+        }
+        VerifyChange::Finish { job: id, result } => {
+            let job = active(state, *id)?;
+            (job.state, job.times.finished, job.result) = (VerifyState::Finished, now_ms, Some(result.clone()));
+            record_outcome(state, *id);
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+fn create(state: &mut State, spec: &VerifySpec, now_ms: u64) -> Result<JobId> {
+    let repository = state.repositories.get(&spec.repository);
+    let repository = repository.ok_or_else(|| error::unknown_repository(&spec.repository.to_string()))?;
+    let repository_name = repository.name.clone();
+    let running: Vec<&VerifyJob> = state.verifications.values().filter(|job| !job.is_over()).collect();
+    if spec.mode == VerifyMode::Repair {
+        if repository.read_only {
+            return Err(Error::denied(format!("Repository {repository_name} is read only; REPAIR must write to it")));
+        }
+        // Two repairs of one pack would overwrite each other's work.
+        let repairs = |job: &&&VerifyJob| job.spec.mode == VerifyMode::Repair && job.spec.repository == spec.repository;
+        if let Some(other) = running.iter().find(repairs) {
+            return Err(Error::conflict(format!(
+                "Job {} is already repairing repository {repository_name}; wait for it or use CANCEL VERIFY",
+                other.id
+            )));
+        }
+    }
+    if running.len() >= limits::MAX_RUNNING_VERIFICATIONS {
+        return Err(Error::limit(format!(
+            "a cluster runs at most {} VERIFY and REPAIR jobs at a time; wait for one or use CANCEL VERIFY",
+            limits::MAX_RUNNING_VERIFICATIONS
+        )));
+    }
+    let mut job = VerifyJob {
+        id: JobId(0),
+        spec: spec.clone(),
+        repository_name,
+        state: VerifyState::Pending,
+        times: JobTimes { created: now_ms, ..JobTimes::default() },
+        checkpoint: None,
+        result: None,
+        error: None,
+        used_ms: 0,
+    };
+    let rotation = job.schedule().map(|id| state.schedules.get(id).map(|schedule| &schedule.rotation));
+    if let Some(rotation) = rotation {
+        let is_next = |position| matches!(spec.share, Share::Turn { first, .. } if first == position);
+        let is_due = rotation.is_some_and(|rotation| rotation.backups > 0 && is_next(rotation.position));
+        if !is_due || running.iter().any(|other| other.schedule() == job.schedule()) {
+            return Err(Error::conflict("the backup schedule changed after its verification was planned"));
+        }
+    }
+    job.id = JobId(state.take_id());
+    if let Some(schedule) = job.schedule().and_then(|id| state.schedules.get_mut(id)) {
+        (schedule.rotation.backups, schedule.rotation.job) = (0, Some(job.id));
+    }
+    let id = job.id;
+    state.verifications.insert(id, job);
+    Ok(id)
+}
+
+fn active(state: &mut State, id: JobId) -> Result<&mut VerifyJob> {
+    let job = state.verifications.get_mut(&id).ok_or_else(|| unknown(id))?;
+    if job.is_over() {
+        return Err(Error::conflict(format!("job {id} is {}", job.state_name())));
+    }
+    Ok(job)
+}
+
+/// Call after a job of any kind ended. It does nothing for the other kinds.
+pub(super) fn record_outcome(state: &mut State, id: JobId) {
+    let Some(job) = state.verifications.get(&id).cloned() else { return };
+    let at_ms = job.times.finished;
+    if let Some(result) = &job.result {
+        let health = state.repository_health.entry(job.spec.repository).or_default();
+        (health.checked_ms, health.damaged_snapshots) = (at_ms, result.damaged_snapshots);
+        health.verified_ms = job.completed_cycle().map(|_| at_ms).or(health.verified_ms);
+    }
+    if let Some(schedule) = job.schedule().and_then(|id| state.schedules.get_mut(id)) {
+        let problem = match (&job.result, &job.error) {
+            (Some(result), _) if result.damaged_objects == 0 => None,
+            (Some(result), _) => Some(format!("found {} damaged object(s); see SHOW VERIFY", result.damaged_objects)),
+            (None, error) => Some(format!("was cancelled: {}", error.as_ref().map_or("", |error| &error.message))),
+        };
+        schedule.verify_error = problem.map(|problem| Failure::new(&format!("job {id} {problem}"), at_ms));
+        // A cancelled turn is repeated.
+        if let (Some(_), Share::Turn { last, .. }) = (&job.result, job.spec.share) {
+            let rotation = &mut schedule.rotation;
+            rotation.position = last.wrapping_add(1);
+            rotation.cycle = job.cycle().filter(|_| rotation.position != 0);
+            rotation.turn_ms = Some(job.times.created);
+        }
+    }
+    // Frequent scheduled jobs must not push out the ones that somebody is waiting to read.
+    let is_scheduled = job.schedule().is_some();
+    keep_newest(
+        state,
+        limits::MAX_ENDED_VERIFICATIONS,
+        |other| matches!(other, JobRef::Verify(other) if other.is_over() && other.schedule().is_some() == is_scheduled),
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::fixtures::Sample;
+    use crate::catalog::verify::{Checkpoint, VerifyResult, VerifyTarget};
+    use crate::command::Command;
+    use crate::error::ErrorKind;
+
+    fn run(sample: &mut Sample, change: VerifyChange) -> Result<Outcome> {
+        crate::apply::apply(&mut sample.state, &Command::Verify { change, now_ms: 5 }).into_result()
+    }
+
+    fn submit(sample: &mut Sample, mode: VerifyMode) -> Result<JobId> {
+        let (repository, target) = (sample.repository, VerifyTarget::Repository);
+        create(&mut sample.state, &VerifySpec { repository, target, mode, share: Share::All, timeout_s: 600 }, 1)
+    }
+
+    #[test]
+    fn running_jobs_and_the_history_are_bounded() {
+        let mut sample = Sample::new();
+        let repair = submit(&mut sample, VerifyMode::Repair).unwrap();
+        assert_eq!(submit(&mut sample, VerifyMode::Repair).unwrap_err().kind(), ErrorKind::Conflict);
+        for _ in 0..2 * limits::MAX_ENDED_VERIFICATIONS {
+            let job = submit(&mut sample, VerifyMode::Quick).unwrap();
+            run(&mut sample, VerifyChange::Finish { job, result: VerifyResult::default() }).unwrap();
+        }
+        assert_eq!(sample.state.verifications.len(), limits::MAX_ENDED_VERIFICATIONS + 1);
+        assert!(sample.state.job(repair).is_some_and(JobRef::is_active));
+        assert_eq!(sample.state.repository_health[&sample.repository].verified_ms, None);
+        for _ in 1..limits::MAX_RUNNING_VERIFICATIONS {
+            submit(&mut sample, VerifyMode::Full).unwrap();
+        }
+        assert_eq!(submit(&mut sample, VerifyMode::Full).unwrap_err().kind(), ErrorKind::Limit);
+    }
+
+    #[test]
+    fn a_late_driver_cannot_move_the_checkpoint_back_or_change_the_result() {
+        let mut sample = Sample::new();
+        let job = submit(&mut sample, VerifyMode::Full).unwrap();
+        for position in [0, 9, 4] {
+            let checkpoint = Checkpoint { position, ..Checkpoint::default() };
+            run(&mut sample, VerifyChange::Checkpoint { job, checkpoint }).unwrap();
+        }
+        assert_eq!(sample.state.verifications[&job].checkpoint.as_ref().unwrap().position, 9);
+        let result = VerifyResult { damaged_snapshots: 2, ..VerifyResult::default() };
+        run(&mut sample, VerifyChange::Finish { job, result }).unwrap();
+        let again = run(&mut sample, VerifyChange::Finish { job, result: VerifyResult::default() });
+        assert_eq!(again.unwrap_err().kind(), ErrorKind::Conflict);
+        let health = sample.state.repository_health[&sample.repository];
+        assert_eq!((health.damaged_snapshots, health.verified_ms), (2, Some(5)));
+    }
+}

@@ -1,0 +1,230 @@
+//! The record of a VERIFY or REPAIR job. Times are milliseconds since the epoch.
+
+use crate::catalog::job::{JobError, JobTimes};
+use coffer_proto::ids::{JobId, RepositoryId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// VERIFY or REPAIR.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifyJob {
+    /// Id.
+    pub id: JobId,
+    /// What was asked for.
+    pub spec: VerifySpec,
+    /// The repository's name at submit.
+    pub repository_name: String,
+    /// State.
+    pub state: VerifyState,
+    /// Times.
+    pub times: JobTimes,
+    /// Where a new leader continues. `None` until the packs have been listed.
+    pub checkpoint: Option<Checkpoint>,
+    /// Set when it is FINISHED.
+    pub result: Option<VerifyResult>,
+    /// Why it was cancelled.
+    pub error: Option<JobError>,
+    /// How much of its timeout it has used.
+    pub used_ms: u64,
+}
+
+/// What a job checks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifySpec {
+    /// The repository.
+    pub repository: RepositoryId,
+    /// The snapshots.
+    pub target: VerifyTarget,
+    /// What is done with the selected packs.
+    pub mode: VerifyMode,
+    /// Which packs are selected.
+    pub share: Share,
+    /// Seconds.
+    pub timeout_s: u64,
+}
+
+/// A set of snapshots.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the variants describe their fields")]
+pub enum VerifyTarget {
+    /// All in the repository.
+    Repository,
+    /// Those of a label, or the one with this timestamp.
+    Snapshot { label: String, timestamp: Option<String> },
+    /// Those of the schedule with this id.
+    Schedule { id: String, name: String },
+}
+
+/// What is done with a pack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VerifyMode {
+    /// Check its size.
+    Quick,
+    /// Read every byte.
+    Full,
+    /// Read every byte, and rewrite it if it is damaged.
+    Repair,
+}
+
+/// A subset of the packs; see `coffer_repo::verify::Selection`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the variants describe their fields")]
+pub enum Share {
+    /// Every pack.
+    All,
+    /// A random sample.
+    Sample { parts_per_million: u32, salt: u64 },
+    /// One turn of a schedule's rotation. `cycle` is absent in the first turn, which starts at position 0.
+    Turn { first: u64, last: u64, cycle: Option<Cycle> },
+}
+
+/// The start of a pass over all packs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cycle {
+    /// When it began.
+    pub since_ms: u64,
+    /// When the newest snapshot at that time was committed, by the store's clock.
+    pub committed_ms: u64,
+}
+
+/// The states of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VerifyState {
+    /// Accepted. The leader reads the metadata.
+    Pending,
+    /// Backends read packs.
+    Running,
+    /// It has a result, which may report damage.
+    Finished,
+    /// Failed or cancelled, see `error`.
+    Cancelled,
+}
+
+/// The progress that survives a fail-over.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// Every selected pack before this position has been checked.
+    pub position: u64,
+    /// The ids of those that failed.
+    pub suspects: BTreeSet<String>,
+    /// The size of the checked packs.
+    pub checked_bytes: u64,
+    /// The size of all selected packs.
+    pub total_bytes: u64,
+    /// When the newest snapshot that the job first saw was committed, by the store's clock.
+    pub committed_ms: u64,
+}
+
+/// What a finished job found.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifyResult {
+    /// Snapshots checked.
+    pub snapshots: u64,
+    /// Packs selected.
+    pub packs: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// Objects that are damaged at the end of the job.
+    pub damaged_objects: u64,
+    /// Describes them, up to a size limit.
+    pub damage: Vec<DamagedObject>,
+    /// Packs that REPAIR made intact.
+    pub repaired_packs: u64,
+    /// Snapshots in the whole repository with known damage.
+    pub damaged_snapshots: u64,
+    /// What could not be done.
+    pub warnings: Vec<String>,
+}
+
+/// A damaged or missing object.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DamagedObject {
+    /// Its path below the location.
+    pub object: String,
+    /// What is wrong.
+    pub problem: String,
+    /// The labels of the affected snapshots.
+    pub snapshots: Vec<String>,
+    /// The partitions that cannot be restored, as `database.table.partition`.
+    pub partitions: Vec<String>,
+    /// Whether names were left out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
+}
+
+/// The latest results for one repository. They outlive the job records.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepositoryHealth {
+    /// When the last job finished.
+    pub checked_ms: u64,
+    /// When the last one finished that completed a read of every byte in its scope.
+    pub verified_ms: Option<u64>,
+    /// Snapshots with known damage after the last job.
+    pub damaged_snapshots: u64,
+}
+
+/// A schedule's continuous verification.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rotation {
+    /// Successful backups since the last job started.
+    pub backups: u64,
+    /// The newest job.
+    pub job: Option<JobId>,
+    /// Where the next turn starts.
+    pub position: u64,
+    /// The pass in progress.
+    pub cycle: Option<Cycle>,
+    /// When the last finished job started.
+    pub turn_ms: Option<u64>,
+}
+
+impl VerifyJob {
+    /// Whether nothing more will happen.
+    pub fn is_over(&self) -> bool {
+        matches!(self.state, VerifyState::Finished | VerifyState::Cancelled)
+    }
+
+    /// The state as SHOW prints it.
+    pub fn state_name(&self) -> &'static str {
+        match self.state {
+            VerifyState::Pending => "PENDING",
+            VerifyState::Running if self.spec.mode == VerifyMode::Repair => "REPAIRING",
+            VerifyState::Running => "VERIFYING",
+            VerifyState::Finished => "FINISHED",
+            VerifyState::Cancelled => "CANCELLED",
+        }
+    }
+
+    /// The label that it checks; empty if it checks several.
+    pub fn label(&self) -> &str {
+        match &self.spec.target {
+            VerifyTarget::Snapshot { label, .. } => label,
+            VerifyTarget::Repository | VerifyTarget::Schedule { .. } => "",
+        }
+    }
+
+    /// The id of the schedule that started it.
+    pub fn schedule(&self) -> Option<&String> {
+        match &self.spec.target {
+            VerifyTarget::Schedule { id, .. } => Some(id),
+            VerifyTarget::Repository | VerifyTarget::Snapshot { .. } => None,
+        }
+    }
+
+    /// The pass over all packs that this job belongs to.
+    pub fn cycle(&self) -> Option<Cycle> {
+        let own =
+            self.checkpoint.as_ref().map(|at| Cycle { since_ms: self.times.created, committed_ms: at.committed_ms });
+        match self.spec.share {
+            _ if self.spec.mode == VerifyMode::Quick => None,
+            Share::All | Share::Turn { first: 0, .. } => own,
+            Share::Turn { cycle, .. } => cycle,
+            Share::Sample { .. } => None,
+        }
+    }
+
+    /// The pass that is complete once this job finishes.
+    pub fn completed_cycle(&self) -> Option<Cycle> {
+        self.cycle().filter(|_| !matches!(self.spec.share, Share::Turn { last, .. } if last < u64::MAX))
+    }
+}

@@ -1,0 +1,44 @@
+//! The contents of the commands for verification and for restoring a global snapshot.
+
+use super::NewRepository;
+use crate::account::{Role, User};
+use crate::catalog::schedule::ScheduleSpec;
+use crate::catalog::verify::{Checkpoint, VerifyResult, VerifySpec};
+use coffer_proto::ids::JobId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A step of a VERIFY or REPAIR job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum VerifyChange {
+    Create(VerifySpec),
+    /// The first one ends PENDING. One that is behind the recorded one is ignored.
+    Checkpoint {
+        job: JobId,
+        checkpoint: Checkpoint,
+    },
+    Finish {
+        job: JobId,
+        result: VerifyResult,
+    },
+}
+
+/// What RESTORE GLOBAL SNAPSHOT adds and replaces. It is refused if one of the new names is taken.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct GlobalRestore {
+    pub new_roles: BTreeMap<String, Role>,
+    pub replaced_roles: BTreeMap<String, Role>,
+    pub new_users: BTreeMap<String, User>,
+    pub replaced_users: BTreeMap<String, User>,
+    pub repositories: Vec<NewRepository>,
+    pub schedules: Vec<RestoredSchedule>,
+}
+
+/// A schedule to create paused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredSchedule {
+    pub id: String,
+    /// By name, because it may be created by the same command. It overrides the id in `spec`.
+    pub repository: String,
+    pub spec: ScheduleSpec,
+}

@@ -1,0 +1,116 @@
+//! SHOW VERIFY.
+
+use crate::exec::answer::{Answer, RowSet};
+use crate::exec::backup::show::{status, time};
+use crate::exec::context::Context;
+use crate::exec::filter;
+use coffer_fe_backup::JobProgress;
+use coffer_fe_meta::catalog::verify::{Share, VerifyJob, VerifyMode, VerifyResult, VerifyTarget};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::RowFilter;
+
+const COLUMNS: [&str; 20] = [
+    "JobId",
+    "Repository",
+    "SnapshotName",
+    "Schedule",
+    "Mode",
+    "Sample",
+    "State",
+    "Status",
+    "Progress",
+    "BytesDone",
+    "BytesTotal",
+    "Snapshots",
+    "Packs",
+    "DamagedObjects",
+    "RepairedPacks",
+    "Damage",
+    "CreateTime",
+    "FinishedTime",
+    "TaskErrMsg",
+    "Warnings",
+];
+
+pub(in crate::exec) fn show(context: &Context, repository: Option<&str>, filter: &RowFilter) -> Result<Answer> {
+    let (state, mut set) = (context.meta.view(State::clone), RowSet::new(COLUMNS));
+    for job in super::jobs(&state, repository)? {
+        let progress = context.jobs.progress(job.id).filter(|_| !job.is_over()).unwrap_or_default();
+        set.rows.push(row(job, &progress)?);
+    }
+    filter::apply(set, filter).map(Answer::Rows)
+}
+
+fn row(job: &VerifyJob, progress: &JobProgress) -> Result<Vec<Option<String>>> {
+    let (done, total) = match (&job.result, &job.checkpoint) {
+        (Some(result), _) => (result.bytes, result.bytes),
+        (None, Some(at)) => {
+            (at.checked_bytes.max(progress.downloaded + progress.moving).min(at.total_bytes), at.total_bytes)
+        }
+        (None, None) => (0, 0),
+    };
+    let percent = if job.result.is_some() { 100 } else { (u128::from(done) * 100 / u128::from(total.max(1))).min(99) };
+    let result = job.result.as_ref();
+    let count = |of: fn(&VerifyResult) -> u64| result.map(|result| of(result).to_string());
+    let damage = result.map(|result| serde_json::to_string(&result.damage)).transpose();
+    let errors: Vec<String> =
+        progress.tasks.iter().filter_map(|(key, task)| Some(format!("[{key}: {}]", task.error.as_ref()?))).collect();
+    let mode = match job.spec.mode {
+        VerifyMode::Quick => "QUICK",
+        VerifyMode::Full => "FULL",
+        VerifyMode::Repair => "REPAIR",
+    };
+    Ok(vec![
+        Some(job.id.to_string()),
+        Some(job.repository_name.clone()),
+        Some(job.label().to_owned()).filter(|label| !label.is_empty()),
+        if let VerifyTarget::Schedule { name, .. } = &job.spec.target { Some(name.clone()) } else { None },
+        Some(mode.to_owned()),
+        Some(share(job.spec.share)),
+        Some(job.state_name().to_owned()),
+        Some(verdict(job)),
+        Some(format!("{percent}%")),
+        Some(done.to_string()),
+        Some(total.to_string()),
+        count(|result| result.snapshots),
+        count(|result| result.packs),
+        count(|result| result.damaged_objects),
+        count(|result| result.repaired_packs),
+        damage.map_err(|error| Error::bug(format!("write JSON: {error}")))?,
+        time(job.times.created),
+        time(job.times.finished),
+        Some(errors.join(", ")),
+        Some(result.map(|result| result.warnings.join("\n")).unwrap_or_default()),
+    ])
+}
+
+fn share(share: Share) -> String {
+    let parts_per_million = match share {
+        Share::All => 1_000_000.0,
+        Share::Sample { parts_per_million, .. } => f64::from(parts_per_million),
+        Share::Turn { first, last, .. } => ((last - first) as f64 / u64::MAX as f64 * 1e6).round(),
+    };
+    format!("{}%", parts_per_million / 10_000.0)
+}
+
+/// `[OK]` only once the job has finished without finding damage.
+fn verdict(job: &VerifyJob) -> String {
+    let Some(result) = &job.result else {
+        return if job.is_over() { status(job.error.as_ref()) } else { "[RUNNING]".to_owned() };
+    };
+    let count = result.damaged_objects;
+    if count == 0 {
+        return status(None);
+    }
+    let (found, advice) = match job.spec.mode {
+        VerifyMode::Repair => ("could not be repaired", "take a new backup, then drop the affected snapshots"),
+        VerifyMode::Quick | VerifyMode::Full => ("are damaged", "try REPAIR SNAPSHOT"),
+    };
+    let example = result.damage.first().map(|first| format!(", such as '{}'", first.object)).unwrap_or_default();
+    let rest = match result.damage.len() as u64 {
+        listed if listed < count => format!("Damage lists {listed} of them, and cofferctl repository verify more"),
+        _ => "see Damage".to_owned(),
+    };
+    format!("[CORRUPT, msg: {count} object(s) {found}{example}; {rest}; {advice}]")
+}
