@@ -44,8 +44,8 @@ pub(crate) fn with_properties(spec: StorageSpec, properties: Properties) -> Resu
     let master = properties.get(MASTER_KEY).map(|hex| MasterKey::from_hex(hex)).transpose()?;
     if master.is_none() && properties.contains_key(CIPHER) {
         return Err(Error::denied(format!(
-            "missing encryption key: the repository was restored without it. Give {PASSPHRASE} or {KEY_FILE} with ALTER \
-             REPOSITORY"
+            "missing encryption key: the repository is encrypted and was restored without its key. Give {PASSPHRASE} or \
+             {KEY_FILE} with ALTER REPOSITORY"
         )));
     }
     let properties = properties.into_iter().filter(|(name, _)| !is_protection_property(name)).collect();
