@@ -53,7 +53,7 @@ impl Repository {
             parts.extend(info.manifests.iter().map(|part| (id.clone(), part.name.clone())));
         }
         let read = concurrently(parts.clone(), |(id, name)| self.references_of(id, name).map(unless_transient).boxed());
-        let read = read.await?;
+        let (read, unusable) = futures::try_join!(read, self.unusable_objects())?;
         for ((snapshot, name), found) in parts.into_iter().zip(read) {
             match found {
                 Ok(found) => {
@@ -66,9 +66,8 @@ impl Repository {
         if all.packs.is_empty() {
             return Ok(index);
         }
-        let (deletions, health) = futures::try_join!(self.pending_deletions(), self.health())?;
         let stored = self.packs_of(&all.jobs()).await?;
-        index.unusable = all.unusable(&deletions, &health, &stored);
+        index.unusable = all.unusable(&unusable, &stored);
         for (pack, usage) in &all.packs {
             let size = stored.get(pack).map_or(0, |stat| stat.bytes);
             if usage.bytes < size / SPARSE_RATIO && size - usage.bytes >= MIN_SPARSE_WASTE {

@@ -76,6 +76,8 @@ pub(crate) struct Health {
     pub(crate) snapshots: BTreeMap<SnapshotId, SnapshotHealth>,
     /// The records that the next write replaces.
     sources: BTreeSet<Checksum>,
+    /// Records that are corrupt. They stay as evidence that damage may have been forgotten.
+    pub(crate) corrupt: BTreeSet<Checksum>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -96,11 +98,17 @@ struct SnapshotEntry {
 }
 
 impl Health {
-    /// `None` stands for a corrupt record, which is replaced like any other.
+    /// Lets the next write replace the corrupt records too.
+    pub(crate) fn discard_corrupt(&mut self) {
+        self.sources.append(&mut self.corrupt);
+    }
+
+    /// `None` stands for a corrupt record.
     fn of(records: BTreeMap<Checksum, Option<Record>>) -> Health {
         let replaced: BTreeSet<Checksum> =
             records.values().flatten().flat_map(|record| record.replaces.iter().copied()).collect();
-        let mut health = Health { sources: records.keys().copied().collect(), ..Health::default() };
+        let (sources, corrupt) = records.keys().partition(|name| records[*name].is_some() || replaced.contains(*name));
+        let mut health = Health { sources, corrupt, ..Health::default() };
         let current = records.into_iter().filter(|(name, _)| !replaced.contains(name));
         for record in current.filter_map(|(_, record)| record) {
             health.packs.extend(record.packs.into_iter().map(|damage| (damage.pack, damage)));
@@ -130,7 +138,7 @@ impl Repository {
             match self.read_record(&object.path, name).await {
                 Ok(record) => drop(records.insert(name, Some(record))),
                 Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::NotFound => return Err(error),
-                // Backups must go on, and the next verification finds any damage again.
+                // Backups must go on. The next verification reports it.
                 Err(error) => {
                     tracing::warn!(%error, "ignoring unreadable verification results");
                     records.extend((error.kind() == ErrorKind::Corrupt).then_some((name, None)));

@@ -25,6 +25,12 @@ pub(crate) struct References {
     pub(crate) totals: Totals,
 }
 
+/// The objects that a new snapshot must not reference, even though they may exist.
+pub(crate) struct Unusable {
+    pub(crate) deletions: Intent,
+    health: Health,
+}
+
 impl References {
     fn add(&mut self, pack: PackId, more: Usage) {
         let usage = self.packs.entry(pack).or_default();
@@ -44,11 +50,11 @@ impl References {
         self.packs.keys().map(PackId::prefix).collect()
     }
 
-    /// Packs that are missing, truncated, damaged or about to be deleted. `deletions` must have been read before `stored`.
-    pub(crate) fn unusable(&self, deletions: &Intent, health: &Health, stored: &Packs) -> BTreeSet<PackId> {
+    /// Packs that are missing, truncated, damaged or about to be deleted. `known` must have been read before `stored`.
+    pub(crate) fn unusable(&self, known: &Unusable, stored: &Packs) -> BTreeSet<PackId> {
         let is_usable = |pack, usage: &Usage| {
-            !deletions.covers(pack)
-                && !health.packs.contains_key(pack)
+            !known.deletions.covers(pack)
+                && !known.health.packs.contains_key(pack)
                 && stored.get(pack).is_some_and(|stat| stat.bytes > usage.end.saturating_add(FOOTER_BYTES))
         };
         self.packs.iter().filter(|(pack, usage)| !is_usable(*pack, usage)).map(|(pack, _)| *pack).collect()
@@ -56,6 +62,11 @@ impl References {
 }
 
 impl Repository {
+    pub(crate) async fn unusable_objects(&self) -> Result<Unusable> {
+        let (deletions, health) = futures::try_join!(self.pending_deletions(), self.health())?;
+        Ok(Unusable { deletions, health })
+    }
+
     pub(crate) async fn references_of(&self, snapshot: SnapshotId, part: String) -> Result<References> {
         let mut reader = self.manifest(&snapshot, &part).await?;
         let mut found = References::default();

@@ -247,6 +247,15 @@ impl Repository {
         }
     }
 
+    /// The same repository through another connection to its storage. Makes no request.
+    pub fn through(&self, store: Arc<dyn Store>) -> Result<Repository> {
+        let plain = Repository { raw: Arc::clone(&store), store, ..self.clone() };
+        match self.master.clone() {
+            Some(master) => plain.encrypted(master),
+            None => Ok(plain),
+        }
+    }
+
     /// Declares that a recursive listing costs a request per folder, as on HDFS. Only the pack folders in use are then listed.
     pub fn listing_by_folder(self, lists_by_folder: bool) -> Repository {
         Repository { lists_by_folder, ..self }

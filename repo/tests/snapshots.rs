@@ -300,11 +300,11 @@ async fn strange_objects_are_passed_over() {
 async fn a_snapshot_of_a_newer_format_is_refused_by_its_version() {
     let (store, repository) = repository().await;
     let dir = tempfile::tempdir().unwrap();
-    let newer = SnapshotMeta { format: 4, ..sample::meta() };
+    let newer = SnapshotMeta { format: 5, ..sample::meta() };
     let info = sample::write_with(&repository, dir.path(), sample::pack_id(), (&newer, &[])).await;
     let refused = |error: Error| {
         assert_eq!(error.kind(), ErrorKind::NotSupported, "{error}");
-        assert!(error.message().contains("has repository format version 4"), "{error}");
+        assert!(error.message().contains("has repository format version 5"), "{error}");
     };
     // First an info that can be read, of a meta that cannot.
     let readable = SnapshotInfo { format: 2, ..info.clone() };

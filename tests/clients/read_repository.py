@@ -7,7 +7,8 @@ as a check that the page is true and enough.
     read_repository.py LOCATION LABEL [TIMESTAMP]            verify everything that a snapshot consists of
     read_repository.py LOCATION LABEL [TIMESTAMP] --to DIR   ... and write its tables to DIR/<table>.parquet
 
-LOCATION is the folder `__coffer_repository_<name>`, or a copy with the same name. An error names the object; the program goes on
+LOCATION is the folder `__coffer_repository_<name>`, or a copy with the same name.
+An error names the object; the program goes on
 with all that does not depend on it and ends with exit code 1. What could be read of such a table stays in
 DIR/<table>.parquet.incomplete. The memory it takes is that of one tablet.
 

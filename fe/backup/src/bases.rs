@@ -27,7 +27,7 @@ pub(crate) struct Candidates {
 }
 
 /// A snapshot, and the partitions of the job that build on it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Base {
     pub(crate) id: SnapshotId,
     info: SnapshotInfo,

@@ -145,7 +145,7 @@ impl Plan {
             saved.definition.clone();
         let (action, detail) = match (state.find_repository(&name), &access) {
             (Some(old), _) if (&old.location, &old.remote_name) == (&location, &remote_name) => {
-                ("UNCHANGED", String::new())
+                ("UNCHANGED", "it is already attached, and keeps the settings that it has here".to_owned())
             }
             (Some(_), _) => ("KEEP", format!("a repository of this name exists, but not at {location}")),
             (None, Access::Broker(broker)) if !state.brokers.contains_key(broker) => {
@@ -168,11 +168,16 @@ impl Plan {
         let SavedSchedule { repository, spec } = saved.clone();
         let created = self.restore.repositories.iter().find(|new| new.name == repository).map(|new| new.read_only);
         let read_only = created.or_else(|| state.find_repository(&repository).map(|old| old.read_only));
+        let is_namesake =
+            |change: &Change| (change.kind, change.action) == ("REPOSITORY", "KEEP") && change.name == repository;
         let (action, detail) = match state.find_schedule(&spec.name) {
             Some(old) if old.spec == ScheduleSpec { repository: old.spec.repository, ..spec.clone() } => {
                 ("UNCHANGED", String::new())
             }
             Some(_) => ("KEEP", "a different schedule of this name exists".to_owned()),
+            None if self.changes.iter().any(is_namesake) => {
+                ("SKIP", format!("its backups would go to a different repository named {repository}"))
+            }
             None if read_only != Some(false) => {
                 ("SKIP", format!("repository {repository} is missing or READ ONLY; fix that and run the restore again"))
             }

@@ -20,7 +20,7 @@ const OVERHEAD: u64 = (HEADER_BYTES + TAG_BYTES) as u64;
 /// A full chunk as stored. A power of two, so that broker messages and S3 parts hold whole chunks.
 pub(super) const STORED_BYTES: u64 = 64 << 10;
 /// The plaintext in a full chunk.
-pub(super) const PLAIN_BYTES: u64 = STORED_BYTES - OVERHEAD;
+pub(crate) const PLAIN_BYTES: u64 = STORED_BYTES - OVERHEAD;
 /// Chunks are handed on in buffers of up to this size, which is one broker message.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 

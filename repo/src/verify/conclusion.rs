@@ -1,8 +1,9 @@
 //! The last step of a verification: confirms the suspects, describes the damage and records the result.
 
 use super::check::PackContents;
+use super::impact::Impact;
 use super::inventory::{Inventory, Window};
-use super::report::{MAX_FINDINGS, Report};
+use super::report::{Finding, MAX_FINDINGS, Report};
 use super::request::Selection;
 use crate::health::{Health, PackDamage};
 use crate::layout::{PackId, SnapshotId};
@@ -61,31 +62,42 @@ impl Repository {
         stamp: Option<Stamp>,
     ) -> Result<Report> {
         suspects.extend(&inventory.suspects);
-        let damage = self.examine_suspects(&suspects, examiner).await?;
-        let confirmed: BTreeSet<PackId> = damage.keys().copied().collect();
+        let examined = self.examine_suspects(&suspects, examiner).await?;
         let mut health = self.health().await?;
-        health.packs.retain(|pack, _| !suspects.contains(pack));
-        health.packs.extend(damage);
+        health.packs.retain(|pack, _| !examined.contains_key(pack));
+        let confirmed: BTreeSet<PackId> = examined.values().flatten().map(|damage| damage.pack).collect();
+        health.packs.extend(examined.into_values().flatten().map(|damage| (damage.pack, damage)));
         if stamp.is_some() && !confirmed.is_empty() {
             // A backup commits and then reads this record. So either it sees the damage, or the assessment sees the backup.
             // A permanent error shows again in the write below.
             unless_transient(self.write_health(&mut health).await)?.ok();
         }
         let impact = self.impact(&health.packs, &confirmed).await?;
-        health.packs.retain(|pack, _| impact.referenced.contains(pack));
-        update(&mut health, inventory, impact.snapshots, &self.labels().await?, stamp);
+        if impact.unreadable.is_empty() {
+            health.packs.retain(|pack, _| impact.referenced.contains(pack));
+        }
+        update(&mut health, inventory, &impact, &self.labels().await?, stamp);
         self.check_there().await?;
 
-        let findings = inventory.findings.iter().map(|(_, finding)| finding.clone());
+        let (mut findings, mut warnings) = (inventory.findings.clone(), Vec::new());
+        if !health.corrupt.is_empty() && !inventory.is_narrow && stamp.is_some_and(|stamp| stamp.verified.is_some()) {
+            health.discard_corrupt();
+            warnings.push("Earlier verification results were damaged, and this one replaces them".to_owned());
+        }
+        findings.extend(health.corrupt.iter().map(|name| Finding {
+            object: self.layout.health_record(name),
+            problem: "earlier verification results are lost; a full VERIFY REPOSITORY replaces them".to_owned(),
+            ..Finding::default()
+        }));
         let mut report = Report {
             snapshots: inventory.snapshots.len() as u64,
             packs: inventory.referenced_packs,
             checked_packs: inventory.selected_packs,
             checked_bytes: inventory.selected_bytes,
-            damaged_objects: (inventory.findings.len() + confirmed.intersection(&impact.referenced).count()) as u64,
-            findings: findings.chain(impact.findings.into_values()).take(MAX_FINDINGS).collect(),
+            damaged_objects: (findings.len() + confirmed.intersection(&impact.referenced).count()) as u64,
+            findings: findings.into_iter().chain(impact.findings.into_values()).take(MAX_FINDINGS).collect(),
             damaged_snapshots: health.snapshots.values().filter(|known| known.damage().is_some()).count() as u64,
-            warnings: Vec::new(),
+            warnings,
         };
         if stamp.is_some()
             && let Err(error) = unless_transient(self.write_health(&mut health).await)?
@@ -97,12 +109,13 @@ impl Repository {
         Ok(report)
     }
 
-    /// Examines each suspect against the blobs that any snapshot expects in it.
+    /// Examines each suspect against the blobs that any snapshot expects in it. Those that no readable manifest names are
+    /// left out.
     async fn examine_suspects(
         &self,
         suspects: &BTreeSet<PackId>,
         examiner: &dyn Examiner,
-    ) -> Result<BTreeMap<PackId, PackDamage>> {
+    ) -> Result<BTreeMap<PackId, Option<PackDamage>>> {
         let heads = self.users_of(suspects.iter()).await?;
         let positions: BTreeMap<PackId, u64> =
             suspects.iter().map(|pack| (*pack, Selection::All.position(pack))).collect();
@@ -115,38 +128,28 @@ impl Repository {
                 }
             }
             first = window.last.checked_add(1);
-            let packs = window.into_packs().map(|pack| pack.contents).collect();
-            damage.extend(examiner.examine(packs).await?.into_iter().map(|found| (found.pack, found)));
+            let packs: Vec<PackContents> = window.into_packs().map(|pack| pack.contents).collect();
+            damage.extend(packs.iter().map(|pack| (pack.id, None)));
+            damage.extend(examiner.examine(packs).await?.into_iter().map(|found| (found.pack, Some(found))));
         }
         Ok(damage)
     }
 }
 
 /// Updates what is known about each snapshot. `labels` are all that exist, in order.
-fn update(
-    health: &mut Health,
-    inventory: &Inventory,
-    data_damage: BTreeMap<SnapshotId, String>,
-    labels: &[String],
-    stamp: Option<Stamp>,
-) {
-    health.snapshots.values_mut().for_each(|known| known.data_damage = None);
-    for (id, text) in data_damage {
-        health.snapshots.entry(id).or_default().data_damage = Some(text);
+fn update(health: &mut Health, inventory: &Inventory, impact: &Impact, labels: &[String], stamp: Option<Stamp>) {
+    let assessed = health.snapshots.iter_mut().filter(|(id, _)| !impact.unreadable.contains(*id));
+    assessed.for_each(|(_, known)| known.data_damage = None);
+    for (id, text) in &impact.snapshots {
+        health.snapshots.entry(id.clone()).or_default().data_damage = Some(text.clone());
     }
     for (id, committed_ms) in &inventory.snapshots {
         let known = health.snapshots.entry(id.clone()).or_default();
-        known.metadata_damage = None;
+        known.metadata_damage = inventory.metadata_damage.get(id).cloned();
         let Some(stamp) = stamp else { continue };
         known.checked_ms = stamp.checked_ms;
         if let Some(verified) = stamp.verified.filter(|verified| *committed_ms <= verified.committed_ms) {
             known.verified_ms = known.verified_ms.max(verified.since_ms);
-        }
-    }
-    for (id, finding) in &inventory.findings {
-        if let Some(known) = id.as_ref().and_then(|id| health.snapshots.get_mut(id)) {
-            let name = finding.object.rsplit('/').next().unwrap_or_default();
-            known.metadata_damage.get_or_insert_with(|| format!("'{name}' is damaged: {}", finding.problem));
         }
     }
     // A label in scope may have been dropped and used again.

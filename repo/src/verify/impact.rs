@@ -21,6 +21,8 @@ pub(super) struct Impact {
     pub(super) findings: BTreeMap<PackId, Finding>,
     /// A summary for each affected snapshot.
     pub(super) snapshots: BTreeMap<SnapshotId, String>,
+    /// Snapshots that may use a damaged pack, but whose references cannot all be read.
+    pub(super) unreadable: BTreeSet<SnapshotId>,
     names: usize,
 }
 
@@ -47,7 +49,8 @@ impl Repository {
     ) -> Result<Impact> {
         let mut impact = Impact::default();
         for head in self.users_of(damage.keys()).await? {
-            let losses = self.losses(&head, damage).await?;
+            let (losses, is_complete) = self.losses(&head, damage).await?;
+            impact.unreadable.extend((!is_complete).then(|| head.id.clone()));
             if losses.is_empty() {
                 continue;
             }
@@ -70,16 +73,19 @@ impl Repository {
         Ok(impact)
     }
 
-    async fn losses(&self, head: &Head, damage: &BTreeMap<PackId, PackDamage>) -> Result<Losses> {
+    /// Also returns whether all references of the snapshot were readable.
+    async fn losses(&self, head: &Head, damage: &BTreeMap<PackId, PackDamage>) -> Result<(Losses, bool)> {
         let (mut parts, mut losses) = (self.parts(std::slice::from_ref(head)), Losses::new());
+        let mut is_complete = head.damage.is_empty();
         while let Some((_, _, part)) = parts.try_next().await? {
+            is_complete &= part.is_ok();
             for file in part.unwrap_or_default().files {
                 if let Some(found) = damage.get(&file.pack) {
                     losses.entry(file.pack).or_default().extend(found.loses(&file.blob).then_some(file.partition));
                 }
             }
         }
-        Ok(losses)
+        Ok((losses, is_complete))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::check::PackContents;
 use super::metadata::{FileUse, Head};
-use super::report::{Finding, MISSING, damage_of};
+use super::report::{Finding, MISSING};
 use super::request::{Depth, Request, Scope, Selection};
 use crate::checksum::Checksum;
 use crate::layout::{PackId, SnapshotId};
@@ -30,10 +30,14 @@ pub struct Inventory {
     pub newest_ms: u64,
     pub(super) selected_packs: u64,
     pub(super) referenced_packs: u64,
+    /// Whether the scope is a single label.
+    pub(super) is_narrow: bool,
     /// Each snapshot and when it was committed.
     pub(super) snapshots: BTreeMap<SnapshotId, u64>,
-    /// Damage to anything but packs, and the snapshot that it belongs to.
-    pub(super) findings: Vec<(Option<SnapshotId>, Finding)>,
+    /// Damage to anything but packs.
+    pub(super) findings: Vec<Finding>,
+    /// The first such damage that affects each snapshot.
+    pub(super) metadata_damage: BTreeMap<SnapshotId, String>,
     /// Packs that are missing, too short, or were damaged before.
     pub(super) suspects: BTreeSet<PackId>,
 }
@@ -159,27 +163,31 @@ impl Repository {
 
     /// An inventory with the snapshots and the findings about metadata.
     async fn describe(&self, heads: &[Head], scope: &Scope) -> Result<Inventory> {
-        let mut inventory = Inventory::default();
+        let mut inventory = Inventory { is_narrow: matches!(scope, Scope::Label { .. }), ..Inventory::default() };
         for head in heads {
             if !head.damage.is_empty() {
                 let findings = self.findings_of(head).await?;
                 if self.was_dropped(head).await? {
                     continue;
                 }
-                inventory.findings.extend(findings.into_iter().map(|finding| (Some(head.id.clone()), finding)));
+                inventory.metadata_damage.extend(findings.first().map(|finding| (head.id.clone(), finding.summary())));
+                inventory.findings.extend(findings);
             }
             inventory.snapshots.insert(head.id.clone(), head.committed_ms);
             inventory.newest_ms = inventory.newest_ms.max(head.committed_ms);
         }
-        let mut shared = Vec::new();
+        let finding = |object, problem| Finding { object, problem, ..Finding::default() };
         for (path, error) in self.check_keys().await? {
-            shared.push((path, damage_of(Err::<(), _>(error))?.err().unwrap_or_default()));
+            // No snapshot could be opened with the passphrase.
+            let found = finding(path, error.message().to_owned());
+            for id in inventory.snapshots.keys() {
+                inventory.metadata_damage.entry(id.clone()).or_insert_with(|| found.summary());
+            }
+            inventory.findings.push(found);
         }
         if !self.exists(&self.layout.repo_info()).await? {
-            shared.push((self.layout.repo_info(), MISSING.to_owned()));
+            inventory.findings.push(finding(self.layout.repo_info(), MISSING.to_owned()));
         }
-        let finding = |(object, problem)| (None, Finding { object, problem, ..Finding::default() });
-        inventory.findings.extend(shared.into_iter().map(finding));
         // An unmounted file system lists as empty.
         self.check_there().await?;
         match scope {

@@ -7,6 +7,7 @@ use super::check::{PackContents, footer_in};
 use super::report::damage_of;
 use crate::body::CHUNK_BYTES;
 use crate::checksum::Checksum;
+use crate::crypto::CHUNK_PLAIN_BYTES;
 use crate::health::PackDamage;
 use crate::objects::if_present;
 use crate::pack::{self, BlobEntry, FOOTER_BYTES, HEADER_BYTES, MAX_BLOBS};
@@ -47,11 +48,9 @@ impl Repository {
         let path = self.layout.pack(&pack.id);
         let old_bytes = if_present(self.store.stat(&path).await)?.map(|found| found.bytes);
         let old = PackContents { bytes: old_bytes.unwrap_or(0), ..pack.clone() };
-        let segments = segments(&old, self.end_of_blobs(&path, &old).await?)?;
         let mut spool = tokio::fs::File::from_std(spool);
-        if old_bytes.is_some() {
-            self.salvage(&path, &segments, &mut spool).await?;
-        }
+        let end = if old_bytes.is_some() { self.salvage(&path, &old, &mut spool).await? } else { old.end() };
+        let segments = segments(&old, end)?;
         let (spool, damage) = (spool.into_std().await, damage.clone());
         let assembled = tokio::task::spawn_blocking(move || assemble(spool, &segments, &patches, &damage)).await;
         let Some((spool, bytes)) = assembled.map_err(|error| Error::bug(format!("repair '{path}': {error}")))?? else {
@@ -65,26 +64,29 @@ impl Repository {
         Ok(true)
     }
 
-    /// Where the old pack's blobs end. Without a valid footer, any of its bytes may belong to one.
-    async fn end_of_blobs(&self, path: &str, pack: &PackContents) -> Result<u64> {
+    /// Copies every readable byte of the old pack's blobs, including those that no readable manifest names. Returns their end.
+    async fn salvage(&self, path: &str, pack: &PackContents, spool: &mut tokio::fs::File) -> Result<u64> {
         let tail = self.slice(path, pack.bytes.saturating_sub(FOOTER_BYTES)..pack.bytes).await;
         let footer = damage_of(tail.and_then(|tail| footer_in(&tail, pack, path)))?;
-        Ok(footer.map_or(pack.bytes.max(pack.end()), |footer| footer.trailer_offset))
-    }
-
-    /// Copies what can be read of the old pack.
-    async fn salvage(&self, path: &str, segments: &[Segment], spool: &mut tokio::fs::File) -> Result<()> {
-        let end = segments.last().map_or(HEADER_BYTES, |last| last.range.end);
-        let copied = self.copy_readable(path, HEADER_BYTES..end, spool).await?;
-        // A damaged chunk of an encrypted pack ends the stream.
-        for segment in segments.iter().filter(|segment| copied.is_some_and(|copied| segment.range.end > copied)) {
-            self.copy_readable(path, segment.range.clone(), spool).await?;
+        // Without a valid footer any byte may belong to a blob, and a truncated encrypted pack does not even have a size.
+        let (end, limit) = match footer {
+            Ok(footer) => (footer.trailer_offset, footer.trailer_offset),
+            Err(_) => (pack.bytes.max(pack.end()), u64::MAX),
+        };
+        let mut start = HEADER_BYTES;
+        loop {
+            let (reached, is_corrupt) = self.copy_readable(path, start..limit, spool).await?;
+            // A damaged chunk of an encrypted pack ends the stream, but the next chunk is independent of it.
+            start = (reached / CHUNK_PLAIN_BYTES + 1) * CHUNK_PLAIN_BYTES;
+            if !is_corrupt || start >= end {
+                spool.flush().await?;
+                return Ok(end.max(reached));
+            }
         }
-        Ok(spool.flush().await?)
     }
 
-    /// Returns the offset at which corruption stopped the copy, if it did.
-    async fn copy_readable(&self, path: &str, range: Range<u64>, spool: &mut tokio::fs::File) -> Result<Option<u64>> {
+    /// Returns the offset that the copy reached, and whether corruption stopped it.
+    async fn copy_readable(&self, path: &str, range: Range<u64>, spool: &mut tokio::fs::File) -> Result<(u64, bool)> {
         let mut position = spool.seek(SeekFrom::Start(range.start)).await?;
         let mut body = stream::once(self.store.get(path, Some(range))).try_flatten();
         loop {
@@ -93,8 +95,8 @@ impl Repository {
                     spool.write_all(&chunk).await?;
                     position += chunk.len() as u64;
                 }
-                Ok(None) => return Ok(None),
-                Err(error) if error.kind() == ErrorKind::Corrupt => return Ok(Some(position)),
+                Ok(None) => return Ok((position, false)),
+                Err(error) if error.kind() == ErrorKind::Corrupt => return Ok((position, true)),
                 Err(error) => return Err(error),
             }
         }

@@ -45,6 +45,12 @@ pub struct Finding {
     pub truncated: bool,
 }
 
+impl Finding {
+    pub(super) fn summary(&self) -> String {
+        format!("'{}' is damaged: {}", self.object.rsplit('/').next().unwrap_or_default(), self.problem)
+    }
+}
+
 /// Separates damage, which is reported, from outages and denied access, which end the verification.
 pub(super) fn damage_of<T>(result: Result<T>) -> Result<std::result::Result<T, String>> {
     match result {

@@ -172,6 +172,66 @@ async fn a_repair_that_dies_at_any_request_loses_nothing_and_can_be_repeated() {
     }
 }
 
+/// Moves the objects whose paths contain `part` out of a store, or back into it.
+async fn hide(store: &dyn coffer_store::Store, fixture: &Fixture, part: &str, hidden: bool) {
+    for (path, bytes) in fixture.objects.iter().filter(|(path, _)| path.contains(part)) {
+        store.delete(path, false).await.unwrap();
+        if !hidden {
+            store.put(path, coffer_store::from_bytes(bytes.clone()), Default::default()).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_repair_keeps_readable_bytes_that_no_readable_manifest_names() {
+    let fixture = Fixture::new(true).await;
+    let store = store_of(&flipped(&fixture, 0, &[40])).await;
+    let repository = fixture.open(store.clone()).await.unwrap();
+    let read = async || {
+        let body = repository.read_pack(&fixture.pack(0).0, 70_000..150_000).await.unwrap();
+        futures::TryStreamExt::try_collect::<Vec<_>>(body).await.unwrap().concat()
+    };
+    let before = read().await;
+    // Only the second table's manifests remain, and the damage is in the first table's file.
+    hide(&*store, &fixture, "-00.0.", true).await;
+    let report =
+        run_job(&repository, &everything(), &Replica { repository: &repository, sources: &HashMap::new() }).await;
+    assert!(report.unwrap().findings.iter().all(|finding| finding.object.contains("__manifest_")));
+    assert!(read().await == before);
+}
+
+#[tokio::test]
+async fn known_damage_outlives_a_time_of_unreadable_references() {
+    let fixture = Fixture::new(false).await;
+    for unreadable in ["__ss_s2/__manifest_", "__ss_s2/__info_"] {
+        let store = store_of(&flipped(&fixture, 2, &[20])).await;
+        let repository = fixture.open(store.clone()).await.unwrap();
+        run_job(&repository, &everything(), &repository).await.unwrap();
+        hide(&*store, &fixture, unreadable, true).await;
+        run_job(&repository, &label("s0"), &repository).await.unwrap();
+        hide(&*store, &fixture, unreadable, false).await;
+        assert!(health(&repository).await[2].0, "{unreadable}");
+        assert_eq!(fixture.reuse_all(&repository).await.unwrap_err().kind(), ErrorKind::Conflict);
+    }
+}
+
+#[tokio::test]
+async fn a_lost_key_marks_the_snapshots_and_lost_results_are_reported_until_a_full_verification() {
+    let fixture = Fixture::new(true).await;
+    let store = store_of(&fixture.objects).await;
+    let repository = fixture.open(store.clone()).await.unwrap();
+    hide(&*store, &fixture, "/keys/", true).await;
+    assert_eq!(run_job(&repository, &everything(), &repository).await.unwrap().damaged_snapshots, 3);
+    hide(&*store, &fixture, "/keys/", false).await;
+
+    let record = objects_of(&*store).await.into_keys().find(|path| path.contains("/verification/")).unwrap();
+    store.put(&record, coffer_store::from_bytes("x"), Default::default()).await.unwrap();
+    let quick = Request { depth: Depth::Quick, ..everything() };
+    for (request, damaged) in [(&quick, 1), (&label("s0"), 1), (&everything(), 0), (&quick, 0)] {
+        assert_eq!(run_job(&repository, request, &repository).await.unwrap().damaged_objects, damaged, "{request:?}");
+    }
+}
+
 /// A global snapshot and a health record, as they were first written.
 mod golden {
     use super::*;

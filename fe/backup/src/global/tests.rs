@@ -85,6 +85,14 @@ fn credentials_are_saved_only_on_request() {
 }
 
 #[test]
+fn a_schedule_is_not_pointed_at_another_repository_of_the_same_name() {
+    let mut state = State { schedules: Default::default(), ..source() };
+    state.repositories.values_mut().for_each(|repository| repository.location = "s3://elsewhere".to_owned());
+    let actions = restore(&Content::of(&source(), None).unwrap(), &mut state, true, true);
+    assert_eq!([actions["r"], actions["s"]], ["KEEP", "SKIP"]);
+}
+
+#[test]
 fn a_refused_restore_changes_nothing() {
     let (content, mut state) = (Content::of(&source(), None).unwrap(), cluster());
     let plan = content.plan(&state, Options { overwrite: false, holds_node: true, now_ms: 2 });

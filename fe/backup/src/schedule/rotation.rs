@@ -23,12 +23,15 @@ pub fn next_turn(schedule: &Schedule, now_ms: u64, default_timeout_s: u64) -> Op
     let options = Options::parse(&schedule.spec.properties).ok()?;
     let rotation = &schedule.rotation;
     let elapsed_ms = now_ms.abs_diff(rotation.turn_ms.unwrap_or(schedule.created_ms));
-    let last = last_position(rotation.position, elapsed_ms, options.verify_every_ms?);
+    let period_ms = options.verify_every_ms?;
+    // After a whole period without a turn, the packs before the cursor are due again too.
+    let first = if elapsed_ms >= period_ms { 0 } else { rotation.position };
+    let last = last_position(first, elapsed_ms, period_ms);
     Some(VerifySpec {
         repository: schedule.spec.repository,
         target: VerifyTarget::Schedule { id: schedule.id.clone(), name: schedule.spec.name.clone() },
         mode: VerifyMode::Full,
-        share: Share::Turn { first: rotation.position, last, cycle: rotation.cycle },
+        share: Share::Turn { first, last, cycle: rotation.cycle },
         timeout_s: options.timeout_s.unwrap_or(default_timeout_s),
     })
 }

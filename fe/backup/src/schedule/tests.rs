@@ -280,6 +280,10 @@ fn verification_turns_cover_all_positions_once_per_period_and_a_cancelled_one_is
         next = last.wrapping_add(1);
     }
     assert_eq!(completed, [(1, 4), (5, 8), (9, 12)]);
+    state.schedules.values_mut().for_each(|schedule| schedule.rotation.position = 7);
+    assert_eq!(lead(&mut state, 20 * HOUR), 1);
+    let after_a_pause = state.verifications.values().next_back().unwrap().spec.share;
+    assert!(matches!(after_a_pause, Share::Turn { first: 0, last: u64::MAX, .. }));
 }
 
 /// A snapshot of `d0` whose label is its sequence number.

@@ -156,12 +156,19 @@ impl Runner {
         let (store, credential) = protection::connect(&spec, &access).await?;
         let known = self.meta.view(|state| state.repositories.get(&repository).cloned());
         let known = known.ok_or_else(|| Error::not_found(format!("Repository {repository} does not exist")))?;
-        let opened = match task.1 {
+        let opened = match (task.1, self.leasing.opened.get()) {
             // A job waits until its timeout; a clean-up has none.
-            Key::Leftovers => Repository::open_with(store, &name, &credential).await,
-            _ => Repository::reopen_with(store, &name, &credential).await,
+            (Key::Leftovers, _) => Repository::open_with(store, &name, &credential).await?,
+            // Leases and the meta are writes, and every write checks that the repository is there.
+            (Key::Meta, Some(first)) => first.through(store)?,
+            (Key::Info, Some(first)) => {
+                let opened = first.through(store)?;
+                opened.check_there().await.map(|()| opened)?
+            }
+            _ => Repository::reopen_with(store, &name, &credential).await?,
         };
-        let opened = opened?.with_object_lock(protection::object_lock(&known.properties)?);
+        self.leasing.opened.get_or_init(|| std::future::ready(opened.clone())).await;
+        let opened = opened.with_object_lock(protection::object_lock(&known.properties)?);
         Ok(opened.listing_by_folder(known.location.starts_with("hdfs:")))
     }
 

@@ -67,7 +67,7 @@ fn create(state: &mut State, spec: &VerifySpec, now_ms: u64) -> Result<JobId> {
     };
     let rotation = job.schedule().map(|id| state.schedules.get(id).map(|schedule| &schedule.rotation));
     if let Some(rotation) = rotation {
-        let is_next = |position| matches!(spec.share, Share::Turn { first, .. } if first == position);
+        let is_next = |position| matches!(spec.share, Share::Turn { first, .. } if first == position || first == 0);
         let is_due = rotation.is_some_and(|rotation| rotation.backups > 0 && is_next(rotation.position));
         if !is_due || running.iter().any(|other| other.schedule() == job.schedule()) {
             return Err(Error::conflict("the backup schedule changed after its verification was planned"));

@@ -114,7 +114,7 @@ fn problem(one: &Listed) -> Option<String> {
     match (&one.damage, one.health.damage()) {
         (Some(error), _) => Some(format!("ERROR: Failed to get info: {error}")),
         (None, Some(damage)) if one.entry.status == SnapshotStatus::Complete => {
-            Some(format!("ERROR: Damaged: {damage}; see SHOW VERIFY and REPAIR SNAPSHOT"))
+            Some(format!("ERROR: Damaged: {damage}; see SHOW VERIFY"))
         }
         (None, _) => None,
     }

@@ -103,9 +103,19 @@ fn verdict(job: &VerifyJob) -> String {
     if count == 0 {
         return status(None);
     }
-    let (found, advice) = match job.spec.mode {
-        VerifyMode::Repair => ("could not be repaired", "take a new backup, then drop the affected snapshots"),
-        VerifyMode::Quick | VerifyMode::Full => ("are damaged", "try REPAIR SNAPSHOT"),
+    let is_repair = job.spec.mode == VerifyMode::Repair;
+    let found = if is_repair { "could not be repaired" } else { "are damaged" };
+    let any = |part: &str| {
+        result.damage.iter().any(|one| one.object.split('/').nth(1).is_some_and(|at| at.starts_with(part)))
+    };
+    let advice = if any("keys") {
+        "set the passphrase again with ALTER REPOSITORY"
+    } else if any("packs") && !is_repair {
+        "try REPAIR SNAPSHOT"
+    } else if any("packs") || any("__ss_") {
+        "take a new backup"
+    } else {
+        "run VERIFY REPOSITORY"
     };
     let example = result.damage.first().map(|first| format!(", such as '{}'", first.object)).unwrap_or_default();
     let rest = match result.damage.len() as u64 {

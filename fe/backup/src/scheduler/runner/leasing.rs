@@ -9,8 +9,9 @@ use crate::action::Key;
 use crate::bases::{Bases, Candidates};
 use crate::lease;
 use coffer_proto::ids::{JobId, RepositoryId};
-use coffer_repo::SnapshotId;
+use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::Result;
+use futures::future::try_join_all;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell, watch};
@@ -49,6 +50,8 @@ impl LeaseAttempts {
 #[derive(Default)]
 pub(crate) struct Leasing {
     bases: OnceCell<Bases>,
+    /// The repository as the job first opened it.
+    pub(super) opened: OnceCell<Repository>,
     /// Locked during each write, so that no renewal overtakes the release.
     held: Mutex<Held>,
 }
@@ -93,14 +96,17 @@ impl Runner {
         let chosen = candidates.choose(&repository, &job).await?;
         let ids = chosen.iter().map(|base| base.id.clone()).collect();
         self.write_lease(id, Some(ids)).await?;
-        let mut claimed = Vec::new();
-        for base in chosen {
-            if repository.claim_base(&base.id).await? {
-                claimed.push(base);
-            }
-        }
-        self.lease_attempts.record(id);
-        candidates.index(&repository, &job, claimed).await
+        let claims = async {
+            let claimed = try_join_all(chosen.iter().map(|base| repository.claim_base(&base.id))).await?;
+            self.lease_attempts.record(id);
+            Ok(claimed)
+        };
+        // A claim rarely fails, so the index does not wait for it.
+        let (claimed, index) = futures::join!(claims, candidates.index(&repository, &job, chosen.clone()));
+        let claimed: Result<Vec<bool>> = claimed;
+        let usable: Vec<_> =
+            chosen.iter().zip(claimed?).filter(|(_, is_claimed)| *is_claimed).map(|(base, _)| base.clone()).collect();
+        if usable.len() == chosen.len() { index } else { candidates.index(&repository, &job, usable).await }
     }
 
     /// The repository and the name of the lease. `None` if the job takes none, or the repository is READ ONLY or gone.
