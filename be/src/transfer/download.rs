@@ -13,7 +13,9 @@ use crate::tablet::layout::{META, meta_file};
 use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::{DataFile, Deletion, Disk, Promise, Rowset, TabletMeta, TabletStore};
 use crate::task::context::TaskContext;
-use crate::transfer::limits::{BYTES_PER_BATCH, FETCH_SLOTS, FILES_PER_BATCH, PACKS_PER_TASK};
+use crate::transfer::limits::{
+    BYTES_PER_BATCH, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, PACKS_PER_TASK, SMALL_FETCH_BYTES,
+};
 use crate::transfer::plan::{Fetch, Want, fetches};
 use crate::transfer::receive::{Targets, receive};
 use crate::transfer::{RunId, blocking, open, or_cancelled, parse_tmp};
@@ -222,13 +224,14 @@ impl Downloader<'_> {
             .fold((0, 0), |(bytes, files), made| (bytes + made.meta.bytes(), files + made.meta.files().count() as u64));
         self.ctx.progress.add_total(bytes, files);
         let targets = Arc::new(targets);
+        let at_once = if bytes < plan.len() as u64 * SMALL_FETCH_BYTES { FETCHES } else { PACKS_PER_TASK };
         stream::iter(plan)
             .map(|fetch| async {
                 // The semaphore is never closed.
                 let _slot = FETCH_SLOTS.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
                 self.receive(fetch, &targets).await
             })
-            .buffer_unordered(PACKS_PER_TASK)
+            .buffer_unordered(at_once)
             .try_collect::<()>()
             .await?;
         for Made { meta, .. } in &made {

@@ -11,7 +11,10 @@ pub(super) const PACKS_PER_TASK: usize = 4;
 /// Packs of all tasks on their way out at once.
 pub(super) static PACK_SLOTS: Semaphore = Semaphore::const_new(8);
 /// Fetches of all tasks under way at once.
-pub(super) static FETCH_SLOTS: Semaphore = Semaphore::const_new(8);
+pub(super) static FETCH_SLOTS: Semaphore = Semaphore::const_new(FETCHES);
+pub(super) const FETCHES: usize = 8;
+/// A task whose reads are this small on average is bound by latency, and may take all [`FETCH_SLOTS`].
+pub(super) const SMALL_FETCH_BYTES: u64 = 8 << 20;
 /// Bytes of a pack that may have been read and not be stored: read ahead, and the window of a stream to a broker.
 pub(super) const ON_THE_WAY_BYTES: u64 =
     ((coffer_repo::body::READ_AHEAD + 2) * coffer_repo::body::CHUNK_BYTES + (8 << 20)) as u64;

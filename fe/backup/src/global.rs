@@ -11,6 +11,9 @@ use coffer_stdx::secret::is_secret_key;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Returns a repository's properties in plain text.
+pub type Decrypt<'a> = &'a dyn Fn(&Properties) -> Result<Properties>;
+
 /// The content of a global snapshot. It has password hashes and may have credentials, so it has no `Debug`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Content {
@@ -68,8 +71,8 @@ pub struct Plan {
 }
 
 impl Content {
-    /// Captures a cluster. Credentials are included only if `decrypt` is given, which returns properties in plain text.
-    pub fn of(state: &State, decrypt: Option<&dyn Fn(&Properties) -> Result<Properties>>) -> Result<Content> {
+    /// Captures a cluster. Credentials are included only if `decrypt` is given.
+    pub fn of(state: &State, decrypt: Option<Decrypt<'_>>) -> Result<Content> {
         let mut content = Content { users: state.users.clone(), roles: state.roles.clone(), ..Content::default() };
         for repository in state.repositories.values() {
             let (mut definition, mut omitted) = (repository.clone(), Vec::new());

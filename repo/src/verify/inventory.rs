@@ -51,6 +51,9 @@ pub struct SelectedPack {
     pub contents: PackContents,
 }
 
+/// A blob's offset, length and hash, which sort in that order.
+type BlobKey = (u64, u64, Checksum);
+
 /// The distinct blobs of the packs with the lowest positions in a range.
 pub(super) struct Window {
     first: u64,
@@ -58,7 +61,7 @@ pub(super) struct Window {
     pub(super) last: u64,
     limit: usize,
     count: usize,
-    packs: BTreeMap<(u64, PackId), BTreeSet<(u64, u64, Checksum)>>,
+    packs: BTreeMap<(u64, PackId), BTreeSet<BlobKey>>,
 }
 
 impl Window {

@@ -184,7 +184,10 @@ async fn a_session_of_the_manual(cluster: &Cluster) -> Outcome {
         assert_eq!(cells[9..14], ["", "", "", "[OK]", "86400"]);
         let listed = sql.table(&format!("SHOW SNAPSHOT ON example_repo WHERE SNAPSHOT = \"{label}\";")).await?;
         let timestamp = cells[5].replace([' ', ':'], "-");
-        assert_eq!(listed, [[label, &timestamp, "OK", "FULL", "0", "0", "false", "NULL", "example_db"]]);
+        assert_eq!(
+            listed,
+            [[label, &timestamp, "OK", "FULL", "0", "0", "false", "NULL", "example_db", "NULL", "NULL"]]
+        );
     }
     Ok(())
 }

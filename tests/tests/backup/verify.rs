@@ -76,19 +76,15 @@ async fn what_cannot_be_repaired_is_listed_and_other_tables_restore() -> Outcome
     db.load("u", 1).await?;
     db.load_and_back_up("s1").await?;
     db.run("DROP TABLE t FORCE").await?;
-    eventually("the backend has dropped the table's tablets", TIMEOUT, || async {
-        let backend = db.sql().query("SHOW BACKENDS").await?.remove(0);
-        ensure!(backend.get("TabletNum") == "2", "{backend:?}");
-        Ok(())
-    })
-    .await?;
     let pack = db.files("packs").pop_first().context("no pack")?;
-    flip(&pack, 40)?;
-    let left = job(&db, "REPAIR SNAPSHOT s1 ON d").await?;
-    assert!(
-        left.get("Status").contains("could not be repaired") && left.get("Damage").contains(r#"["d.t.p1"]"#),
-        "{left:?}"
-    );
+    // Repairs succeed until the backend has removed the table's tablets.
+    let left = eventually("a repair finds no replica", TIMEOUT, || async {
+        flip(&pack, 40)?;
+        let left = job(&db, "REPAIR SNAPSHOT s1 ON d").await?;
+        ensure!(left.get("Status").contains("could not be repaired"), "{left:?}");
+        Ok(left)
+    });
+    assert!(left.await?.get("Damage").contains(r#"["d.t.p1"]"#));
     db.run("RESTORE SNAPSHOT copy.s1 FROM d ON (u)").await?;
     db.sql().job_finished("SHOW RESTORE FROM copy").await?;
     assert_eq!(contents(site.cluster.sql().in_database("copy")).await?["u"], db.snapshots["s1"]["u"]);

@@ -68,9 +68,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::Drain(change) => decommission::change(state, change),
         Command::AddBrokers { name, addresses } => cluster::add_brokers(state, name, addresses),
         Command::DropBrokers { name, addresses } => {
-            let outcome = cluster::drop_brokers(state, name, addresses)?;
-            repository::forget_limits(state, name);
-            Ok(outcome)
+            cluster::drop_brokers(state, name, addresses).inspect(|_| repository::forget_limits(state, name))
         }
         Command::AdoptFrontend { id, host, port, now_ms } => frontends::adopt(state, *id, (host, *port), *now_ms),
         Command::AddFrontends { addresses, observer, now_ms } => frontends::add(state, addresses, *observer, *now_ms),

@@ -287,7 +287,7 @@ mod tests {
             set.rows.into_iter().map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect();
         assert_eq!(rows[0][..3], ["a", "2022-04-08-15-52-02", "OK"]);
         assert_eq!(rows[1][..3], ["b", "2022-04-08-15-52-03\n2022-04-08-15-52-04", "ERROR: No info file found"]);
-        assert_eq!(rows[1][3..], ["", "", "", "false\ntrue", "", ""]);
+        assert_eq!(rows[1][3..], ["", "", "", "false\ntrue", "", "", "", ""]);
         assert!(rows[2][2].starts_with("ERROR: more than one"));
         assert_eq!(rows[3][..3], ["d", "2022-04-08-15-52-06", "OK"]);
         assert_eq!(rows[4][..3], ["d", "2022-04-08-15-52-07", "ERROR: Failed to get info: rotten"]);

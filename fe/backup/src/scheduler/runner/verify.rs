@@ -72,7 +72,7 @@ impl Runner {
         let packs = self.verification.batches.lock().await.get(number as usize).cloned();
         let packs = packs.ok_or_else(|| Error::bug(format!("job {id} has no batch {number}")))?;
         let check = if job.spec.mode == VerifyMode::Quick { PackCheck::Quick } else { PackCheck::Full };
-        let checked = self.check_on(&job, Key::Check(number), backend, check, &packs, &[]).await?;
+        let checked = self.check_on(&job, Key::Check(number), backend, work(check, &packs, &[])?).await?;
         let suspects: Vec<PackId> = checked.suspects.iter().map(|id| PackId::from_slice(id)).collect::<Result<_>>()?;
         self.verification.suspects.lock().await.extend(&suspects);
         Ok(Fact::Checked(suspects.iter().map(PackId::to_string).collect()))
@@ -83,19 +83,10 @@ impl Runner {
         job: &VerifyJob,
         key: Key,
         backend: BackendId,
-        check: PackCheck,
-        packs: &[PackContents],
-        damage: &[PackDamage],
+        work: v1::CheckPacks,
     ) -> Result<v1::PacksChecked> {
         let (storage, repository) = self.storage((job.id, key), job.spec.repository, Some(backend))?;
-        let encoding = |error| Error::bug(format!("encode a list of packs: {error}"));
-        let work = Work::CheckPacks(v1::CheckPacks {
-            storage: Some(storage),
-            repository,
-            check: check.into(),
-            packs: serde_json::to_string(packs).map_err(encoding)?,
-            damage: serde_json::to_string(damage).map_err(encoding)?,
-        });
+        let work = Work::CheckPacks(v1::CheckPacks { storage: Some(storage), repository, ..work });
         // A backend would answer a repeated id from its earlier result.
         let id = format!("{}/{}", key.name_of(job.id), self.backends.unique());
         match self.send(job.id, (key, backend), id, work).await? {
@@ -130,6 +121,17 @@ impl Runner {
         let repaired = self.verification.repaired.lock().await.len() as u64;
         Ok(Fact::Concluded(result::of(report, repaired)))
     }
+}
+
+/// A task without its storage and repository.
+fn work(check: PackCheck, packs: &[PackContents], damage: &[PackDamage]) -> Result<v1::CheckPacks> {
+    let encoding = |error| Error::bug(format!("encode a list of packs: {error}"));
+    Ok(v1::CheckPacks {
+        check: check.into(),
+        packs: serde_json::to_string(packs).map_err(encoding)?,
+        damage: serde_json::to_string(damage).map_err(encoding)?,
+        ..v1::CheckPacks::default()
+    })
 }
 
 /// Diagnoses suspects on any backend. A repair then offers what is lost to each backend in turn.
@@ -195,7 +197,7 @@ impl OnBackends<'_> {
         packs: &[PackContents],
         damage: &[PackDamage],
     ) -> Result<Vec<PackDamage>> {
-        let checked = self.runner.check_on(self.job, Key::Conclude, backend, check, packs, damage).await?;
+        let checked = self.runner.check_on(self.job, Key::Conclude, backend, work(check, packs, damage)?).await?;
         serde_json::from_str(&checked.damage)
             .map_err(|error| Error::bug(format!("read the damage that backend {backend} reported: {error}")))
     }
