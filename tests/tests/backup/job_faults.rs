@@ -62,7 +62,9 @@ async fn nothing_left(cluster: &Cluster, objects: usize) -> Outcome {
                 anyhow::ensure!(left.is_empty(), "{left:?}");
             }
         }
-        let left = files(&cluster.repos());
+        let mut left = files(&cluster.repos());
+        // A restore that ends while the broker is down leaves its lease to expire.
+        left.retain(|path| !path.to_string_lossy().contains("/leases/restore-"));
         anyhow::ensure!(left.len() == objects, "{left:?}");
         Ok(())
     })

@@ -418,17 +418,15 @@ async fn ten_thousand_labels_are_shown_and_hold_up_no_backup() -> Outcome {
         assert!(more < SHOW_KIB, "{}: {more} KiB more", node.name);
     }
 
-    // A backup lists its own label and the deletion intents, and no other label.
+    // A backup lists its own label, the deletion intents and the verification records, and no other label.
     let log = || std::fs::read_to_string(&cluster.node("broker-1").log);
     let so_far = log()?.len();
     let among_many = backup(&mut sql, "last").await?;
     println!("backup: {alone:.1?} alone, {among_many:.1?} among {LABELS}");
     let log = log()?;
     let lists: Vec<&str> = log[so_far..].lines().filter(|line| line.contains("operation=\"list\"")).collect();
-    assert!(
-        !lists.is_empty() && lists.iter().all(|line| line.contains("/__ss_last") || line.contains("/deleting")),
-        "{lists:#?}"
-    );
+    let expected = |line: &&str| ["/__ss_last", "/deleting", "/verification"].iter().any(|path| line.contains(path));
+    assert!(!lists.is_empty() && lists.iter().all(expected), "{lists:#?}");
 
     // They are what they look like.
     let timestamp = sql.timestamp("r", "label_05000").await?;
