@@ -38,7 +38,7 @@ async fn wrong_statements_name_what_is_wrong() -> Outcome {
         ("BACKUP SNAPSHOT d.s TO r ON (t) PROPERTIES (\"timeout\" = \"5\")", &["timeout"]),
         ("BACKUP SNAPSHOT nowhere.s TO r", &["nowhere"]),
         ("RESTORE SNAPSHOT d.s FROM nothing PROPERTIES (\"backup_timestamp\" = \"2020-01-01-00-00-00\")", &["nothing"]),
-        ("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"replication_num\" = \"1\")", &["backup_timestamp"]),
+        ("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"replication_num\" = \"1\")", &["'s'", "does not exist"]),
         ("SHOW SNAPSHOT ON nothing", &["nothing"]),
         ("DROP REPOSITORY nothing", &["epository"]),
         ("CREATE REPOSITORY r2 WITH BROKER nobody ON LOCATION \"file:///tmp/x\"", &["nobody"]),
