@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::state::State;
 
 /// The newest rules that this build knows.
-pub const KNOWN: u32 = PROTECTION;
+pub const KNOWN: u32 = STANDBY;
 /// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
 /// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
 /// were changed meanwhile is refused.
@@ -32,6 +32,8 @@ pub const COLUMN_HISTORY: u32 = 5;
 pub const INCREMENTAL: u32 = 6;
 /// Verification, repair, encrypted and locked repositories, global snapshots, and database properties in snapshots.
 pub const PROTECTION: u32 = 7;
+/// Read-only and standby databases, load labels in snapshots, and restores that mirror a snapshot or reuse local files.
+pub const STANDBY: u32 = 8;
 
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
 fn since(state: &State, command: &Command) -> u32 {
