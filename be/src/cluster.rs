@@ -91,7 +91,9 @@ impl Cluster {
     pub fn check_term(&self, term: u64) -> Result<()> {
         let highest = self.term();
         if term < highest {
-            return Err(Error::not_leader(format!("term {term} is over, a leader of term {highest} was here")));
+            return Err(Error::not_leader(format!(
+                "rejected a request from a former leader (term {term}, current term {highest})"
+            )));
         }
         Ok(())
     }
@@ -100,7 +102,7 @@ impl Cluster {
     pub fn leader(&self) -> Result<Leader> {
         sync::read(&self.state).leader.clone().ok_or_else(|| {
             Error::unavailable(
-                "no leading frontend has greeted this backend yet; was it added with ALTER SYSTEM ADD BACKEND?",
+                "the leader has not contacted this backend yet; was it added with ALTER SYSTEM ADD BACKEND?",
             )
         })
     }

@@ -40,7 +40,10 @@ impl DataDir {
         let gib = gib.trim().parse().ok().filter(|gib| (1..=MOST_MIB).contains(gib));
         let gib: u64 = gib.ok_or_else(|| {
             let example = "/disk2/coffer,capacity:500";
-            Error::invalid(format!("config: data_dirs: '{}' names no whole GiB, as in {example}", entry.display()))
+            Error::invalid(format!(
+                "config: data_dirs: '{}' must give its capacity in whole GiB, as in {example}",
+                entry.display()
+            ))
         })?;
         Ok(DataDir { path: PathBuf::from(path.trim_end()), capacity_bytes: Some(gib << 30) })
     }

@@ -20,13 +20,13 @@ struct Arguments {
     /// Configuration file (TOML); without it every option has its default.
     #[arg(long)]
     config: Option<PathBuf>,
-    /// Instead of the option grpc_listen: host:port.
+    /// Overrides the option grpc_listen: host:port.
     #[arg(long)]
     grpc_listen: Option<String>,
-    /// Instead of the option http_listen: host:port.
+    /// Overrides the option http_listen: host:port.
     #[arg(long)]
     http_listen: Option<String>,
-    /// Instead of the option data_dirs; may be given several times.
+    /// Overrides the option data_dirs; may be given several times.
     #[arg(long = "data-dir")]
     data_dirs: Vec<PathBuf>,
 }

@@ -79,7 +79,7 @@ impl Node {
             let store = TabletStore::open_dirs(&dirs)?;
             for disk in store.disks().iter().filter(|disk| !disk.usable()) {
                 let (path, fault) = (disk.root().display(), disk.fault().unwrap_or_default());
-                tracing::error!(%path, fault, "data directory does not work: going on without it and what it holds");
+                tracing::error!(%path, fault, "data directory is unusable; continuing without it and its replicas");
             }
             let cluster = Cluster::new(store.clone())?;
             Ok((store, cluster))

@@ -106,7 +106,7 @@ async fn a_backend_without_a_leader_says_so() {
     let one = Backend::start(1).await;
     let answer = one.load(&[], "1\ta\n").await;
     assert_eq!(answer["Status"], "Fail");
-    assert!(answer["Message"].as_str().unwrap().contains("no leading frontend"), "{answer}");
+    assert!(answer["Message"].as_str().unwrap().contains("has not contacted this backend"), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -52,7 +52,7 @@ impl Admission {
         let wait = Duration::from_millis(u64::from(wait_ms));
         tokio::time::timeout(wait, turn).await.map_err(|_| {
             format!(
-                "busy: other streams hold the {} MiB that memory_budget_mib leaves for this kind",
+                "busy: other transfers are using all {} MiB that memory_budget_mib allows for this kind of request",
                 self.budget.total() >> 20
             )
         })

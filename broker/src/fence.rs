@@ -32,7 +32,7 @@ impl Fences {
         let known = latest.entry(mark.cluster_id.clone()).or_default();
         if mark.term < *known {
             return Err(Error::not_leader(format!(
-                "term {} of cluster {} is over, a leader of term {known} was here",
+                "rejected a request from a former leader (term {} of cluster {}, current term {known})",
                 mark.term, mark.cluster_id
             )));
         }
@@ -76,7 +76,7 @@ mod tests {
         }
         let refused = fences.clone().admit(Some(&spec(5))).unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::NotLeader);
-        assert_eq!(refused.message(), "term 5 of cluster c is over, a leader of term 6 was here");
+        assert_eq!(refused.message(), "rejected a request from a former leader (term 5 of cluster c, current term 6)");
         fences.admit(Some(&StorageSpec::default())).unwrap();
         fences.admit(None).unwrap();
     }

@@ -131,7 +131,7 @@ impl Bound {
         let outcome = tokio::select! {
             outcome = both => outcome,
             () = drained(&shutdown, config) => {
-                tracing::warn!(seconds = config.drain_seconds.get(), "requests still running are cut off");
+                tracing::warn!(seconds = config.drain_seconds.get(), "aborting the requests that are still running");
                 Ok(())
             }
         };

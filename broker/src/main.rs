@@ -18,13 +18,13 @@ struct Arguments {
     /// Configuration file (TOML); without it every option has its default.
     #[arg(long)]
     config: Option<PathBuf>,
-    /// Instead of the option listen: gRPC address, host:port.
+    /// Overrides the option listen: gRPC address, host:port.
     #[arg(long)]
     listen: Option<String>,
-    /// Instead of the option http_listen: address of /metrics and /api/health, host:port.
+    /// Overrides the option http_listen: address of /metrics and /api/health, host:port.
     #[arg(long)]
     http_listen: Option<String>,
-    /// Added to the option local_roots: a directory below which file:// locations may lie.
+    /// Added to the option local_roots: a directory that may hold file:// repositories.
     #[arg(long = "local-root")]
     local_roots: Vec<PathBuf>,
 }

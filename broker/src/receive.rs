@@ -92,7 +92,7 @@ where
         Some(Err(status)) => Err(from_status(&status, "the peer of this put")),
         Some(Ok(WriteObject { kind: Some(kind), data })) => Ok(Some((kind, data))),
         Some(Ok(WriteObject { kind: None, .. })) => {
-            Err(Error::not_supported("a message of a kind this broker does not know"))
+            Err(Error::not_supported("unknown message type; upgrade this broker"))
         }
     }
 }
@@ -108,7 +108,7 @@ impl Sum {
     fn add(&mut self, chunk: &WriteChunk, data: Bytes) -> Result<Bytes> {
         let due = self.length;
         if chunk.offset != due {
-            return Err(garbled(&format!("a chunk at offset {} came where {due} was due", chunk.offset)));
+            return Err(garbled(&format!("a chunk at offset {} arrived, but offset {due} was expected", chunk.offset)));
         }
         let crc32c = crc32c::crc32c(&data);
         if crc32c != chunk.crc32c {
@@ -122,10 +122,10 @@ impl Sum {
     fn finish(&self, finish: &FinishWrite) -> Result<()> {
         if finish.length != self.length {
             let (length, due) = (self.length, finish.length);
-            return Err(garbled(&format!("{length} bytes came of an object of {due}")));
+            return Err(garbled(&format!("received {length} bytes of an object of {due} bytes")));
         }
         if finish.crc32c != self.crc32c {
-            return Err(garbled("the chunks that came are not those that were sent, their CRC32Cs differ"));
+            return Err(garbled("the CRC32C of the received chunks differs from the sender's"));
         }
         Ok(())
     }
@@ -133,7 +133,8 @@ impl Sum {
 
 fn garbled(what: &str) -> Error {
     Error::unavailable(format!(
-        "{what}: bytes were changed on the way to this broker; when it goes on, check memory and network of both hosts"
+        "{what}: bytes were changed on the way to this broker; if this recurs, check the memory and network of both \
+         hosts"
     ))
 }
 

@@ -49,11 +49,11 @@ async fn kerberos_by_keytab() -> Result<()> {
     let unprotected = broker.store(location.clone(), &[secure, principal, keytab])?;
     let error = unprotected.put("a/b", from_bytes("x"), ANY).await.unwrap_err();
     assert!(
-        error.message().contains("set dfs.data.transfer.protection as the cluster's hdfs-site.xml has it"),
+        error.message().contains("set dfs.data.transfer.protection to the value in the cluster's hdfs-site.xml"),
         "{error}"
     );
     let error = broker.store(location.clone(), &[])?.stat("a").await.unwrap_err();
-    assert!(error.message().contains("wants Kerberos (set hadoop.security.authentication = kerberos"), "{error}");
+    assert!(error.message().contains("requires Kerberos (set hadoop.security.authentication = kerberos"), "{error}");
     for (properties, says) in [
         (vec![secure], "set kerberos_principal and kerberos_keytab"),
         (

@@ -93,7 +93,7 @@ fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>> {
     let params = authority_params()?;
     let certificate = params.self_signed(&pair).map_err(|error| failed("make the authority", &error))?;
     fsx::write_durably(&pem, certificate.pem().as_bytes())?;
-    screen::line(&format!("{} is the authority; keep {} to yourself", pem.display(), key.display()));
+    screen::line(&format!("{} is the CA certificate; keep {} private", pem.display(), key.display()));
     Ok(Issuer::new(params, pair))
 }
 

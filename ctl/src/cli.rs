@@ -13,7 +13,7 @@ pub(crate) use protection::ProtectionArgs;
 pub(crate) use repository::{ExportArgs, LocationArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode};
 use std::path::PathBuf;
 
-/// Checks and migrations of Coffer clusters; local clusters, demonstrations and measurements.
+/// Operate Coffer clusters and their backups, and run local clusters and benchmarks.
 #[derive(Debug, Parser)]
 #[command(name = "cofferctl", version, propagate_version = true, after_help = operate::EXAMPLES)]
 pub(crate) struct Cli {
@@ -29,7 +29,7 @@ pub(crate) enum Command {
     Cluster(ClusterCommand),
     /// Load TPC-H data, take a full and an incremental backup, drop the data, restore it, and compare every column.
     Tour(TourArgs),
-    /// Measure backup and restore beside `cp -r` of the same files, on a cluster of its own.
+    /// Benchmark backup and restore against `cp -r` of the same files, on a temporary cluster.
     Bench(BenchArgs),
     /// Check a deployment: ports, clocks, disks, limits, versions, brokers, replicas; say what to do.
     Doctor(DoctorArgs),
@@ -38,9 +38,9 @@ pub(crate) enum Command {
     /// Read a repository without a cluster: list, describe, verify and export its snapshots.
     #[command(subcommand, after_help = repository::EXAMPLES)]
     Repository(RepositoryCommand),
-    /// Print the completions of a shell.
+    /// Print a shell completion script.
     Completion(CompletionArgs),
-    /// The secret that the processes of a cluster share.
+    /// Create a cluster secret or metadata key, or print the metrics token.
     #[command(subcommand, after_help = examples::SECRET)]
     Secret(SecretCommand),
     /// Make a certificate authority for a cluster, and certificates for its machines.
@@ -63,7 +63,7 @@ pub(crate) enum SecretCommand {
         #[arg(long)]
         to: PathBuf,
     },
-    /// Print the token with which /metrics of backends and brokers answers: `Authorization: Bearer TOKEN`.
+    /// Print the token that grants access to /metrics of every process: `Authorization: Bearer TOKEN`.
     MetricsToken {
         /// The file with the secret of the cluster.
         #[arg(long)]
@@ -75,16 +75,16 @@ pub(crate) enum SecretCommand {
 #[derive(Debug, Args)]
 #[command(after_help = examples::CERTS)]
 pub(crate) struct CertsArgs {
-    /// Where the files are: ca.pem, ca.key, and NAME.pem and NAME.key for each machine. What is there is used again.
+    /// Directory for ca.pem, ca.key, and each machine's NAME.pem and NAME.key. An existing CA is reused.
     #[arg(long)]
     pub(crate) dir: PathBuf,
     /// A machine, NAME or NAME=ALIAS,ALIAS: every name and address under which others reach it. May be repeated.
     #[arg(long = "host", required = true)]
     pub(crate) hosts: Vec<String>,
-    /// Days that certificates of machines are good.
+    /// Validity of the machine certificates, in days.
     #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     pub(crate) days: u32,
-    /// Replace certificates that are there.
+    /// Replace existing certificates.
     #[arg(long)]
     pub(crate) renew: bool,
 }
@@ -94,13 +94,13 @@ pub(crate) struct CertsArgs {
 pub(crate) enum ClusterCommand {
     /// Create a cluster in a directory and start it; returns when every process is alive.
     Up(UpArgs),
-    /// Say how each process is.
+    /// Show the state of each process.
     Status(StatusArgs),
-    /// Start what is not running; ports and data stay. COFFER_PASSWORD has root's password, when it has one.
+    /// Start the stopped processes with their ports and data. If root has a password, set COFFER_PASSWORD.
     Start(StartArgs),
-    /// Stop every process cleanly; what does not stop in time is killed.
+    /// Stop every process cleanly, and kill those that do not stop in time.
     Stop(StopArgs),
-    /// Stop; with --purge also remove what the cluster left on disk.
+    /// Stop the cluster. With --purge, also delete its data and local backups permanently.
     Down(DownArgs),
 }
 
@@ -123,7 +123,7 @@ pub(crate) struct UpArgs {
     /// backend n, 8000+2n and 8001+2n for broker n.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
-    /// Another directory below which local repositories may lie (besides DIR/repos). May be repeated.
+    /// A directory that may hold local repositories, in addition to DIR/repos. May be repeated.
     #[arg(long = "repos")]
     pub(crate) repos: Vec<PathBuf>,
     /// Seconds to wait until everything is alive.
@@ -209,7 +209,7 @@ pub(crate) struct TourArgs {
     /// Broker group that the repository is reached through.
     #[arg(long, default_value = "local_broker")]
     pub(crate) broker: String,
-    /// Where the repository lies, for instance s3://bucket/prefix. With --dir: a directory below DIR/repos.
+    /// The repository's location, such as s3://bucket/prefix. With --dir: a directory below DIR/repos.
     #[arg(long)]
     pub(crate) location: Option<String>,
     /// A repository property, key=value. May be repeated.
@@ -259,7 +259,7 @@ pub(crate) struct BenchArgs {
 /// `bench ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// Changes of the catalog per second, beside the fsync rate of this machine.
+    /// Catalog changes per second, compared with the fsync rate of this machine.
     Ddl(DdlArgs),
     /// A catalog of many tablets: memory of the frontend, snapshots, restarts.
     Catalog(CatalogArgs),
@@ -267,9 +267,9 @@ pub(crate) enum BenchCommand {
     Tablets(TabletsArgs),
     /// Time from kill -9 of the leading frontend to the next change of the catalog.
     Failover(FailoverArgs),
-    /// Uploads and downloads to a storage, directly and through a broker, beside other tools.
+    /// Uploads and downloads to a storage, directly and through a broker, compared with other tools.
     Store(StoreBenchArgs),
-    /// Backups and restores of many small and of few big tablets, beside other tools with the same files.
+    /// Backups and restores of many small and of few big tablets, compared with other tools.
     Backup(BackupBenchArgs),
     /// Size, time, requests and memory of incremental backups, compared with full backups and restic.
     Incremental(IncrementalArgs),
@@ -283,7 +283,7 @@ pub(crate) struct BackupBenchArgs {
     /// Directory for the cluster and all files; made for this run and removed afterwards. Six times --big is needed.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Where to, for instance s3://bucket/prefix; a folder of this run is made there, and removed.
+    /// Storage, such as s3://bucket/prefix; a folder is created there and removed.
     #[arg(long)]
     pub(crate) location: String,
     /// A property of the location, key=value. May be repeated.
@@ -307,13 +307,13 @@ pub(crate) struct BackupBenchArgs {
     /// Its tablets.
     #[arg(long, default_value_t = 12)]
     pub(crate) buckets: u32,
-    /// Transfers of other tools that take a number, for big tablets.
+    /// Parallel transfers for big tablets, in the other tools that have such a setting.
     #[arg(long, default_value_t = 8)]
     pub(crate) streams: usize,
     /// Other tools, by name and separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone.
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
-    /// Where those are, before PATH. May be repeated.
+    /// A directory to search for them before PATH. May be repeated.
     #[arg(long)]
     pub(crate) peers_dir: Vec<PathBuf>,
     /// Number of backends.
@@ -336,7 +336,7 @@ pub(crate) struct BackupBenchArgs {
 /// `bench store`.
 #[derive(Debug, Args)]
 pub(crate) struct StoreBenchArgs {
-    /// Where to, for instance s3://bucket/prefix; a folder of this run is made there, and removed.
+    /// Storage, such as s3://bucket/prefix; a folder is created there and removed.
     #[arg(long)]
     pub(crate) location: String,
     /// A property of the location, key=value. May be repeated.
@@ -348,7 +348,7 @@ pub(crate) struct StoreBenchArgs {
     /// The memory budget of the broker that is started, MiB.
     #[arg(long, default_value_t = 128)]
     pub(crate) broker_budget_mib: u64,
-    /// Where the files lie; twice their size is needed.
+    /// Directory for the files; it needs twice their size.
     #[arg(long, default_value = "/tmp")]
     pub(crate) dir: PathBuf,
     /// Number of large files; 0 for none.
@@ -357,7 +357,7 @@ pub(crate) struct StoreBenchArgs {
     /// Their size: bytes, or with KiB, MiB, GiB.
     #[arg(long, default_value = "64MiB")]
     pub(crate) size: Size,
-    /// Streams of ours, and transfers of peers that take a number, for large files.
+    /// Parallel transfers of large files, for Coffer and the other tools.
     #[arg(long, default_value_t = 8)]
     pub(crate) streams: usize,
     /// Number of small files; 0 for none.
@@ -375,7 +375,7 @@ pub(crate) struct StoreBenchArgs {
     /// Other tools, by name and separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone.
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
-    /// Where those are, before PATH. May be repeated.
+    /// A directory to search for them before PATH. May be repeated.
     #[arg(long)]
     pub(crate) peers_dir: Vec<PathBuf>,
     /// How often everything is repeated; medians count.
@@ -396,7 +396,7 @@ impl std::str::FromStr for Size {
             .zip([10, 20, 30])
             .find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)))
             .unwrap_or((text, 0));
-        let number: u64 = digits.trim().parse().map_err(|_| format!("'{text}' is no size such as 64MiB"))?;
+        let number: u64 = digits.trim().parse().map_err(|_| format!("'{text}' is not a size such as 64MiB"))?;
         Some(number << shift).filter(|size| size >> shift == number).map(Size).ok_or_else(|| "too large".to_owned())
     }
 }
@@ -413,7 +413,7 @@ pub(crate) struct DdlArgs {
     /// Clients that send statements at the same time, spread over the frontends.
     #[arg(long, default_value_t = 32)]
     pub(crate) clients: usize,
-    /// How long they do.
+    /// Duration of the run.
     #[arg(long, default_value_t = 10)]
     pub(crate) seconds: u64,
     /// First of a run of consecutive ports; without it the standard ports.

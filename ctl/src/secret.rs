@@ -18,8 +18,8 @@ pub(crate) fn run(command: &SecretCommand) -> Result<()> {
         SecretCommand::New { to } => {
             make(to)?;
             screen::line(&format!(
-                "{} is made, for its owner alone. As the secret of the cluster it goes to every machine and is named in \
-                 cluster_secret_file; as a metadata key to the frontends only, in metadata_key_file",
+                "{} was created with mode 600. Copy a cluster secret to every machine and set cluster_secret_file; \
+                 copy a metadata key to the frontends only and set metadata_key_file",
                 to.display()
             ));
         }

@@ -17,22 +17,22 @@ pub struct Arguments {
     /// Configuration file (TOML); without it every option has its default.
     #[arg(long, global = true)]
     config: Option<PathBuf>,
-    /// Instead of the option meta_dir.
+    /// Overrides the option meta_dir.
     #[arg(long, global = true)]
     meta_dir: Option<PathBuf>,
-    /// Instead of the option helper: gRPC address of a frontend of the cluster to join, for the first start.
+    /// Overrides the option helper: gRPC address of a frontend of the cluster to join, for the first start.
     #[arg(long)]
     helper: Option<String>,
-    /// Instead of the option host: the name under which others reach this machine.
+    /// Overrides the option host: the name under which others reach this machine.
     #[arg(long, global = true)]
     host: Option<String>,
-    /// Instead of the option mysql_listen: address:port.
+    /// Overrides the option mysql_listen: address:port.
     #[arg(long, global = true)]
     mysql_listen: Option<SocketAddr>,
-    /// Instead of the option http_listen: address:port.
+    /// Overrides the option http_listen: address:port.
     #[arg(long, global = true)]
     http_listen: Option<SocketAddr>,
-    /// Instead of the option grpc_listen: address:port.
+    /// Overrides the option grpc_listen: address:port.
     #[arg(long, global = true)]
     grpc_listen: Option<SocketAddr>,
 }

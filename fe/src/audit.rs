@@ -197,7 +197,7 @@ fn write_all(mut files: Files, lines: &Receiver<String>) {
         if let Err(error) = result
             && complained.is_none_or(|last| last.elapsed() > COMPLAIN_EVERY)
         {
-            tracing::warn!(%error, "the audit log has trouble");
+            tracing::warn!(%error, "cannot write the audit log");
             complained = Some(Instant::now());
         }
     };

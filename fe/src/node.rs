@@ -96,7 +96,7 @@ impl Node {
         );
         let outcome = services(parts, (mysql, http, grpc), &meta, &shutdown).await;
         if !shutdown.finish(limits::STOP_TIMEOUT).await {
-            tracing::warn!(seconds = limits::STOP_TIMEOUT.as_secs(), "statements still running are cut off");
+            tracing::warn!(seconds = limits::STOP_TIMEOUT.as_secs(), "aborting the statements that are still running");
         }
         meta.stop().await;
         tracing::info!("frontend stopped");

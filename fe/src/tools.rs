@@ -19,26 +19,26 @@ const HIDDEN: [&str; 2] = ["sha1", "sha256"];
 /// One of them.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Tool {
-    /// Begin a new cluster in an empty metadata directory: its first frontend. Others join it with the option helper.
+    /// Create a new cluster in an empty metadata directory. Other frontends join it with the option helper.
     Init,
     /// Print the metadata as JSON, secrets masked. Changes nothing.
     Dump,
-    /// Write the metadata into a new file with checksums. Secrets of repositories stay sealed: keep the metadata key as well.
+    /// Export the metadata to a new file. Repository secrets stay encrypted, so keep the metadata key as well.
     Export {
         /// The file; it must not exist.
         #[arg(long)]
         to: PathBuf,
     },
-    /// Make a new metadata directory from an exported file: the cluster's only frontend.
+    /// Create a metadata directory from an exported file. This frontend becomes the cluster's only one.
     Import {
         /// A file that `export` wrote.
         #[arg(long)]
         from: PathBuf,
     },
-    /// Make this frontend the only one of its cluster, with what it has. For when a majority of the frontends is lost for
-    /// good: what only they had is lost, and none of them may ever start again with its old metadata directory.
+    /// Make this frontend the only one of its cluster, after a majority of the frontends is permanently lost.
+    /// Changes that only they had are lost, and they must never start again with their old metadata directories.
     RecoverSingle {
-        /// Say that the other frontends are stopped and will not come back.
+        /// Confirm that the other frontends are stopped and will not come back.
         #[arg(long)]
         the_other_frontends_are_gone: bool,
     },
@@ -82,8 +82,8 @@ fn init(config: &Config, out: &mut impl Write) -> Result<()> {
         && owner != own
     {
         return Err(Error::denied(format!(
-            "{} belongs to another user (id {owner}), as whom the frontend runs: say runuser -u coffer -- coffer-fe init, with \
-             the same options",
+            "{} belongs to another user (id {owner}), which the frontend runs as: use runuser -u coffer -- coffer-fe \
+             init, with the same options",
             dir.display()
         )));
     }
@@ -97,18 +97,19 @@ fn recover(config: &Config, confirmed: bool, out: &mut impl Write) -> Result<()>
     writeln!(out, "{}", offline.about())?;
     writeln!(
         out,
-        "WARNING: this makes frontend {} the only one of its cluster, with what it has. What only the others had is lost, \
-         also when it was acknowledged. The others must be stopped, and their metadata directories removed: one that starts \
-         with its old directory would found a second cluster over the same backends.",
+        "WARNING: this makes frontend {} the only one of its cluster, with its own copy of the metadata. Changes that \
+         only the others had are lost, even acknowledged ones. The others must be stopped, and their metadata \
+         directories removed: one that starts with its old directory would form a second cluster with the same \
+         backends.",
         config.grpc_address()
     )?;
     if !confirmed {
         return Err(Error::invalid(
-            "nothing was changed; say --the-other-frontends-are-gone when they are stopped for good",
+            "nothing was changed; pass --the-other-frontends-are-gone once they are permanently stopped",
         ));
     }
     let (before, others) = offline.recover_single(&config.grpc_address())?;
-    writeln!(out, "recovered; what was before is kept in {}", before.display())?;
+    writeln!(out, "recovered; the previous metadata is kept in {}", before.display())?;
     let others: Vec<String> = others.iter().map(u64::to_string).collect();
     writeln!(out, "frontends left out: {}; add them again with empty directories", others.join(", "))?;
     Ok(())

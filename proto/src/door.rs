@@ -48,7 +48,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HANDSHAKE: u8 = 22;
 /// For who asks an HTTPS port without TLS, as people do when it was just switched on.
 const WANTS_HTTPS: &str =
-    "this port speaks HTTPS alone: https://, and the authority of the cluster (curl --cacert ca.pem)\n";
+    "this port accepts only HTTPS: use https:// and the cluster's CA certificate (curl --cacert ca.pem)\n";
 /// Of a request without TLS so much is read before it is answered.
 const PLAIN_BYTES: usize = 4 << 10;
 
@@ -110,10 +110,10 @@ async fn accept(listener: TcpListener, greeting: Greeting, sender: mpsc::Sender<
                         Ok(Ok(stream)) => drop(sender.send(Io { stream, peer, _place: place }).await),
                         // Often a process of the cluster whose [tls] is another.
                         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData && strangers.are_due() => {
-                            tracing::warn!(%peer, %error, "a connection was not let in");
+                            tracing::warn!(%peer, %error, "rejected a connection");
                         }
-                        Ok(Err(error)) => tracing::debug!(%peer, %error, "a connection was not let in"),
-                        Err(_) => tracing::debug!(%peer, "a connection did not greet in time"),
+                        Ok(Err(error)) => tracing::debug!(%peer, %error, "rejected a connection"),
+                        Err(_) => tracing::debug!(%peer, "a connection's handshake timed out"),
                     }
                 });
             }

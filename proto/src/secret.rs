@@ -65,9 +65,9 @@ pub fn establish(trust: Trust<'_>) -> Result<()> {
         return Ok(());
     }
     Err(Error::invalid(format!(
-        "config cluster_secret_file: it is empty, and gRPC would listen on {}, where others than this machine reach it. Make \
-         a secret with `cofferctl secret new --to FILE`, copy it to every machine of the cluster (mode 600) and name it in \
-         cluster_secret_file of every process; or listen on 127.0.0.1; or, where the network keeps strangers out, say \
+        "config cluster_secret_file: it is empty, and gRPC would listen on {}, which other machines can reach. Make a \
+         secret with `cofferctl secret new --to FILE`, copy it to every machine of the cluster (mode 600) and name \
+         it in cluster_secret_file of every process; or listen on 127.0.0.1; or, on a trusted network, set \
          trust_network = true",
         trust.listen
     )))

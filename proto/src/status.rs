@@ -146,7 +146,9 @@ fn describe(status: &Status) -> String {
     }
     // So HTTP/2 reads what a TLS port says to a caller without TLS.
     if text.contains("frame with invalid size") {
-        text.push_str("; it speaks something else, perhaps TLS, for which this process has no certificates in [tls]");
+        text.push_str(
+            "; the peer uses another protocol, perhaps TLS, for which this process has no certificates in [tls]",
+        );
     }
     text
 }

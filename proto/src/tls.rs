@@ -52,7 +52,9 @@ impl TlsConfig {
     fn check(&self) -> Result<()> {
         let empty = |path: &Path| path.as_os_str().is_empty();
         if empty(&self.cert_file) != empty(&self.key_file) {
-            return Err(Error::invalid("config tls: cert_file and key_file belong together; one of them is empty"));
+            return Err(Error::invalid(
+                "config tls: cert_file and key_file must be set together; one of them is empty",
+            ));
         }
         let needs =
             [("ca_file", !empty(&self.ca_file)), ("https", self.https), ("mysql_required", self.mysql_required)];
@@ -187,7 +189,7 @@ mod tests {
         assert!(read(&TlsConfig::default()).unwrap().front.is_none());
         let some = PathBuf::from("/none");
         for (config, says) in [
-            (TlsConfig { cert_file: some.clone(), ..TlsConfig::default() }, "belong together"),
+            (TlsConfig { cert_file: some.clone(), ..TlsConfig::default() }, "must be set together"),
             (TlsConfig { ca_file: some.clone(), ..TlsConfig::default() }, "tls.ca_file needs"),
             (TlsConfig { https: true, ..TlsConfig::default() }, "tls.https needs"),
             (TlsConfig { mysql_required: true, ..TlsConfig::default() }, "tls.mysql_required needs"),

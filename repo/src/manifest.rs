@@ -275,7 +275,7 @@ impl<W: Write> ManifestWriter<W> {
             // It is the same the next time: a snapshot does not change.
             return Err(Error::invalid(format!(
                 "tablet {tablet} has so many files that its manifest record needs {length} bytes, more than \
-                 {MAX_RECORD_BYTES}: back it up again when they are merged"
+                 {MAX_RECORD_BYTES}: retry after compaction has merged them"
             )));
         }
         let mut frame = std::mem::take(&mut self.frame);

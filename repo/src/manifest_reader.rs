@@ -91,7 +91,7 @@ impl ManifestReader {
     async fn start(&mut self) -> Result<()> {
         let header = self.take(HEADER_BYTES).await?;
         if &header[..8] != MAGIC {
-            return Err(self.corrupt("does not start as a manifest does"));
+            return Err(self.corrupt("has an invalid manifest header"));
         }
         let version = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
         check_version(version, crate::FORMAT_VERSION, &format!("manifest '{}'", self.path))?;
@@ -111,13 +111,13 @@ impl ManifestReader {
 
     async fn end(&mut self, end: End) -> Result<()> {
         if self.fill(1).await? {
-            return Err(self.corrupt("goes on after its end"));
+            return Err(self.corrupt("has data after its end record"));
         }
         if Checksum::finish(&self.hasher) != self.object.checksum {
             return Err(self.corrupt("does not match the BLAKE3 in its name"));
         }
         if end != self.counts {
-            return Err(self.corrupt("lists another number of tablets, files, bytes or rows than its end says"));
+            return Err(self.corrupt("has tablet, file, byte or row counts that differ from its end record"));
         }
         self.state = State::Ended;
         Ok(())
@@ -143,7 +143,7 @@ impl ManifestReader {
 
     async fn take(&mut self, length: usize) -> Result<Bytes> {
         if !self.fill(length).await? {
-            return Err(self.corrupt("ends too early, it was cut"));
+            return Err(self.corrupt("ends too early: it is truncated"));
         }
         Ok(self.buffer.split_to(length).freeze())
     }

@@ -100,10 +100,10 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
 pub fn parse_footer(bytes: &[u8], size: u64, name: &str) -> Result<Footer> {
     let broken = |what: &str| Error::corrupt(format!("pack '{name}': {what}"));
     if bytes.len() as u64 != FOOTER_BYTES || size < HEADER_BYTES + FOOTER_BYTES {
-        return Err(broken("too short, it was cut"));
+        return Err(broken("it was cut short"));
     }
     if &bytes[56..] != END_MAGIC {
-        return Err(broken("it does not end as a pack does, it was cut or is no pack"));
+        return Err(broken("the pack footer is missing: it was cut short or is not a pack"));
     }
     check_version(u32::from_le_bytes(array(bytes, 48)), crate::FORMAT_VERSION, &format!("pack '{name}'"))?;
     if array(bytes, 52) != [0; 4] {
@@ -122,7 +122,7 @@ pub fn parse_footer(bytes: &[u8], size: u64, name: &str) -> Result<Footer> {
 pub fn parse_trailer(header: &[u8], trailer: &[u8], footer: &Footer, name: &str) -> Result<Vec<BlobEntry>> {
     let broken = |what: &str| Error::corrupt(format!("pack '{name}': {what}"));
     if header.len() as u64 != HEADER_BYTES || trailer.len() as u64 != footer.blobs * ENTRY_BYTES {
-        return Err(broken("too short, it was cut"));
+        return Err(broken("it was cut short"));
     }
     let mut hasher = blake3::Hasher::new();
     hasher.update(header).update(trailer).update(&footer.place);
@@ -130,14 +130,14 @@ pub fn parse_trailer(header: &[u8], trailer: &[u8], footer: &Footer, name: &str)
         return Err(broken("header and trailer do not match their BLAKE3"));
     }
     if &header[..8] != MAGIC {
-        return Err(broken("it does not start as a pack does"));
+        return Err(broken("it has an invalid pack header"));
     }
     let mut next = HEADER_BYTES;
     let mut entries = Vec::with_capacity(footer.blobs as usize);
     for entry in trailer.chunks_exact(ENTRY_BYTES as usize) {
         let (offset, length) = (u64::from_le_bytes(array(entry, 32)), u64::from_le_bytes(array(entry, 40)));
         if offset != next {
-            return Err(broken("blobs do not follow each other"));
+            return Err(broken("blobs are not contiguous"));
         }
         next = next.checked_add(length).ok_or_else(|| broken("a blob is longer than any object"))?;
         entries.push(BlobEntry { checksum: Checksum::from(array(entry, 0)), offset, length });

@@ -230,7 +230,7 @@ impl Repository {
     /// [`Repository::reopen`] for a plain or an encrypted repository.
     pub async fn reopen_with(store: Arc<dyn Store>, name: &str, credential: &Credential) -> Result<Repository> {
         Repository::open_with(store, name, credential).await.map_err(|error| match error.kind() {
-            ErrorKind::NotFound => Error::unavailable(format!("{error}; it was there before: is it mounted?")),
+            ErrorKind::NotFound => Error::unavailable(format!("{error}; it existed earlier: is it mounted?")),
             _ => error,
         })
     }
@@ -368,7 +368,7 @@ async fn probe(store: &dyn Store, layout: &Layout) -> Result<()> {
     let read = read_all(store, &path, MAX_REPO_INFO_BYTES).await.context(|| format!("read back '{path}'"));
     let deleted = store.delete(&path, false).await.context(|| format!("delete '{path}'"));
     if read? != unique.as_bytes() {
-        return Err(Error::corrupt(format!("'{path}' reads back other bytes than were written")));
+        return Err(Error::corrupt(format!("'{path}' read back differently than it was written")));
     }
     deleted
 }

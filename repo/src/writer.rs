@@ -194,7 +194,7 @@ pub(crate) fn meta_object(snapshot: &SnapshotId, meta: &SnapshotMeta) -> Result<
 
 fn taken(info: &SnapshotInfo) -> Error {
     Error::already_exists(format!(
-        "label '{}' is taken by a complete snapshot in the repository: choose another label",
+        "label '{}' is already used by a complete snapshot in the repository: choose another label",
         info.label
     ))
 }

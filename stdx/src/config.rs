@@ -10,7 +10,7 @@ pub fn load<T: DeserializeOwned>(path: &Path) -> Result<T> {
     toml::from_str(&text).map_err(|error| {
         let text = error.to_string();
         // What the parser makes of a word that begins with f or t.
-        let advice = if text.contains("invalid boolean") { "; text stands in quotes: name = \"value\"" } else { "" };
+        let advice = if text.contains("invalid boolean") { "; text values need quotes: name = \"value\"" } else { "" };
         Error::invalid(format!("config {}: {}{advice}", path.display(), text.trim_end()))
     })
 }
@@ -34,7 +34,7 @@ mod tests {
         assert_eq!(load::<Sample>(&path).unwrap().port, 1);
         std::fs::write(&path, "port = fe1\n").unwrap();
         let error = load::<Sample>(&path).unwrap_err();
-        assert!(error.message().ends_with("text stands in quotes: name = \"value\""), "{error}");
+        assert!(error.message().ends_with("text values need quotes: name = \"value\""), "{error}");
         std::fs::write(&path, "prot = 1\n").unwrap();
         let error = load::<Sample>(&path).unwrap_err();
         assert!(error.message().contains("prot"), "{error}");

@@ -117,8 +117,9 @@ impl Slot<'_> {
             Slot::Number(number) => {
                 // TOML has no larger ones.
                 let wanted = value.parse().ok().filter(|wanted| i64::try_from(*wanted).is_ok());
-                let wanted = wanted
-                    .ok_or_else(|| Error::invalid(format!("option '{key}': '{value}' is no number that fits")))?;
+                let wanted = wanted.ok_or_else(|| {
+                    Error::invalid(format!("option '{key}': '{value}' is not a number in the allowed range"))
+                })?;
                 number.0.store(wanted, Ordering::Relaxed);
             }
             Slot::Flag(flag) => {
@@ -349,8 +350,8 @@ mod tests {
     fn what_cannot_be_is_said_and_nothing_changes() {
         let config = config();
         for (wanted, says) in [
-            (("rate", "many"), "'many' is no number"),
-            (("rate", "18446744073709551615"), "no number that fits"),
+            (("rate", "many"), "'many' is not a number"),
+            (("rate", "18446744073709551615"), "not a number in the allowed range"),
             (("rate", "101"), "at most 100"),
             (("open", "7"), "'7' is neither true nor false"),
             (

@@ -290,7 +290,7 @@ impl Reading {
                 Ok(None) => return Ok(()),
                 Err(_) => {
                     let (doing, name, seconds) = (doing(self.rest.start), settings.name(), STALL.as_secs());
-                    let text = format!("{doing}: DataNodes of {name} gave nothing for {seconds} s");
+                    let text = format!("{doing}: DataNodes of {name} sent no data for {seconds} s");
                     return Err(Some(Error::timeout(text)));
                 }
             }

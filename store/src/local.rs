@@ -89,8 +89,8 @@ fn resolve(location: &Path, access: &LocalAccess) -> Result<(PathBuf, PathBuf)> 
     }
     if access.roots.is_empty() {
         return Err(Error::denied(format!(
-            "location '{shown}': directories of this host are not open to repositories; list the allowed ones in the \
-             option local_roots of this process"
+            "location '{shown}': local repositories are disabled; list the allowed directories in the option \
+             local_roots of this process"
         )));
     }
     let real = real_path(location).context(|| format!("look at {shown}"))?;

@@ -72,7 +72,7 @@ fn direct(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Ar
             Ok(Arc::new(Retrying::new(Arc::new(hdfs), HdfsStore::RETRY)))
         }
         Some(("null", _)) => Err(Error::not_supported(format!(
-            "location '{location}' is for measurements; a broker serves it when its option allow_null is true"
+            "location '{location}' is for benchmarks; a broker serves it when its option allow_null is true"
         ))),
         Some((scheme, _)) => Err(Error::not_supported(format!("location '{location}': {scheme} is not supported yet"))),
         None => Err(Error::invalid(format!(

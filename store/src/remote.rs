@@ -160,12 +160,12 @@ fn answers<T: Send + 'static>(
 fn checked(chunk: v1::ReadChunk, next: &mut u64, broker: &str) -> Result<Bytes> {
     let garbled = |what: String| {
         Error::unavailable(format!(
-            "{what}: bytes were changed on the way from {broker} to this host; when it goes on, check memory and network \
-             of both"
+            "{what}: bytes were changed on the way from {broker} to this host; if this recurs, check the memory and \
+             network of both hosts"
         ))
     };
     if chunk.offset != *next {
-        return Err(garbled(format!("a chunk at offset {} came where {next} was due", chunk.offset)));
+        return Err(garbled(format!("a chunk at offset {} arrived, but offset {next} was expected", chunk.offset)));
     }
     if crc32c::crc32c(&chunk.data) != chunk.crc32c {
         return Err(garbled(format!("the chunk at offset {} does not match its CRC32C", chunk.offset)));

@@ -60,7 +60,7 @@ impl Reading {
                 Ok(None) => return Ok(None),
                 Err(error) if self.breaks >= BREAKS || !error.kind().is_transient() => return Err(error),
                 Err(error) => {
-                    tracing::warn!(path = self.path, at = self.rest.start, %error, "body broke off, taking it up again");
+                    tracing::warn!(path = self.path, at = self.rest.start, %error, "download interrupted; resuming");
                     self.breaks += 1;
                     self.body = self.policy.run(|| self.inner.get(&self.path, Some(self.rest.clone()))).await?;
                 }

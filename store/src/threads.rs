@@ -146,8 +146,8 @@ impl Threads {
     fn crowded(&self) -> Error {
         let (location, seconds, all) = (self.location.display(), self.standstill.as_secs_f32(), self.pool.all);
         Error::timeout(format!(
-            "{location}: no thread came free for {seconds} s; file work has all {all} that this process allows it ({}): are \
-             the servers of these mounts gone?",
+            "{location}: no thread came free for {seconds} s; all {all} file I/O threads are blocked ({}): are the \
+             servers of these mounts gone?",
             self.pool.holders()
         ))
     }

@@ -122,6 +122,6 @@ async fn an_object_that_never_moves_is_given_up_with_the_cause() -> Result<()> {
     let error = store.put("a", from_bytes("x"), PutOptions::default()).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");
     let endpoint = listener.local_addr()?.to_string();
-    assert!(error.message().contains(&endpoint) && error.message().contains("took nothing"), "{error}");
+    assert!(error.message().contains(&endpoint) && error.message().contains("neither accepted data"), "{error}");
     Ok(())
 }

@@ -88,7 +88,11 @@ impl TaskQueue {
     pub fn accept(self: &Arc<Self>, task: v1::Task) {
         let id = task.id;
         let refused = self.deps.cluster.check_term(task.term).err();
-        let work = task.work.ok_or_else(|| Error::not_supported(format!("task {id} is of a kind unknown here")));
+        let work = task.work.ok_or_else(|| {
+            Error::not_supported(format!(
+                "task {id} has a type that this backend does not support; upgrade the backend"
+            ))
+        });
         let (work, context) = match (refused, work, self.deps.cluster.leader()) {
             (None, Ok(work), Ok(leader)) => {
                 let context = TaskContext {
@@ -128,7 +132,7 @@ impl TaskQueue {
         }
         if state.running.len() >= TASKS {
             drop(state);
-            let error = Error::limit(format!("{TASKS} tasks wait or run on this backend"));
+            let error = Error::limit(format!("{TASKS} tasks are already queued or running on this backend"));
             self.push_result(result_of(id.to_owned(), Err(error)));
             return None;
         }

@@ -112,7 +112,7 @@ impl Drop for Unnamed {
 
 fn remove(path: &Path) {
     if let Err(error) = fsx::remove(path) {
-        tracing::warn!(%error, "a file that no meta names stays until the next start");
+        tracing::warn!(%error, "cannot remove an unreferenced file; the next start removes it");
     }
 }
 

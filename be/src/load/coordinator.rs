@@ -208,7 +208,7 @@ impl Coordinator {
     pub async fn finish(mut self) -> Result<Written> {
         self.send().await?;
         let targets = std::mem::take(&mut self.targets);
-        let late = || Error::timeout("it did not end the load while a majority had long done so");
+        let late = || Error::timeout("it finished the load too long after the quorum");
         // Until they have answered.
         let mut failures: HashMap<u64, Error> = targets.keys().map(|backend| (*backend, late())).collect();
         let finishing = targets.into_iter().map(|(backend, target)| async move { (backend, target.finish().await) });

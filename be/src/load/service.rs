@@ -93,7 +93,7 @@ impl TabletsService {
 }
 
 fn gone_on() -> Error {
-    Error::cancelled("the sender went on without this backend")
+    Error::cancelled("the sender continued the load without this backend")
 }
 
 fn message<T>(received: Result<Option<T>, Status>) -> Result<Option<T>> {

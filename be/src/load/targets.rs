@@ -121,7 +121,7 @@ impl Target {
             self.rows = None;
             self.failed = Some(match ended {
                 Ok(Err(error)) => error,
-                Ok(Ok(_)) => Error::bug(format!("backend {} ended a load before its end", self.backend)),
+                Ok(Ok(_)) => Error::bug(format!("backend {} closed the load stream early", self.backend)),
                 Err(error) => Error::bug(format!("a load to backend {} ended: {error}", self.backend)),
             });
         }
@@ -131,8 +131,7 @@ impl Target {
     pub fn give_up(&mut self) {
         self.over.cancel();
         self.rows = None;
-        self.failed =
-            Some(Error::timeout("it took rows much more slowly than a majority, which the load went on with"));
+        self.failed = Some(Error::timeout("it was much slower than the quorum, so the load continued without it"));
     }
 
     /// No more rows; returns what is durable there.
@@ -324,7 +323,7 @@ mod tests {
                 assert_eq!(target.finish().await.unwrap()[0].rows, 6);
             } else if transaction_id % 2 == 0 {
                 target.give_up();
-                assert!(target.finish().await.unwrap_err().message().contains("slowly"));
+                assert!(target.finish().await.unwrap_err().message().contains("much slower"));
             } else {
                 drop(target);
             }

@@ -163,7 +163,7 @@ impl TabletSnapshot {
             if (meta.tablet_id, meta.version) == (self.entry.tablet, self.entry.version) {
                 return Ok(meta);
             }
-            Err(Error::corrupt("it is of another tablet or version"))
+            Err(Error::corrupt("it belongs to another tablet or version"))
         };
         read().context(|| format!("meta of tablet {} in {}", self.entry.tablet, path.display()))
     }

@@ -141,7 +141,7 @@ impl Disk {
             return Ok(());
         }
         Err(Error::no_space(format!(
-            "{}: drop what nobody needs, also from the recycle bin, or add a disk",
+            "{}: add a disk, or check SHOW DATA and SHOW CATALOG RECYCLE BIN for data that is no longer needed",
             self.describe_room()
         )))
     }
@@ -151,7 +151,7 @@ impl Disk {
         let (total, available) = self.space();
         let (path, mib) = (self.root().display(), |bytes: u64| bytes >> 20);
         format!(
-            "no space for new rows in data directory {path}: {} of {} MiB are free, and {} are kept so",
+            "no space for new rows in data directory {path}: {} of {} MiB are free, and {} are reserved",
             mib(available),
             mib(total),
             mib(reserve(total))
@@ -222,7 +222,10 @@ impl Disk {
             Err(error) if !blames_the_disk(&error) => return Ok(()),
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error).context(place),
             Ok(false) | Err(_) => {
-                return Err(Error::unavailable(format!("{} is another one now: was its disk unmounted?", place())));
+                return Err(Error::unavailable(format!(
+                    "{} is no longer the directory that was opened at startup: was its disk unmounted?",
+                    place()
+                )));
             }
         }
         match write_and_read(&self.layout.probe()) {
@@ -286,7 +289,11 @@ fn write_and_read(path: &Path) -> io::Result<()> {
     let mut file = File::create(path)?;
     file.write_all(BYTES)?;
     file.sync_data()?;
-    if fs::read(path)? == BYTES { Ok(()) } else { Err(io::Error::other("it does not give back what was written")) }
+    if fs::read(path)? == BYTES {
+        Ok(())
+    } else {
+        Err(io::Error::other("a test file read back differently than it was written"))
+    }
 }
 
 /// Whether an error says that the disk does not work, not that it is full or that this process lacks something.
@@ -312,7 +319,7 @@ pub(crate) fn id_entries(folder: &Path) -> Result<Vec<u64>> {
         let entry = entry.context(|| format!("list {}", folder.display()))?;
         match parse_id(&entry.file_name()) {
             Some(id) => ids.push(id),
-            None => tracing::warn!(path = %entry.path().display(), "not a name of ours, left alone"),
+            None => tracing::warn!(path = %entry.path().display(), "ignoring a file that Coffer did not create"),
         }
     }
     Ok(ids)

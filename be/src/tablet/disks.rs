@@ -47,7 +47,7 @@ impl TabletStore {
         let full: Vec<String> = self.usable_disks().map(|disk| disk.describe_room()).collect();
         let wanted = if bytes == 0 { String::new() } else { format!("tablet {tablet} has {} MiB; ", bytes >> 20) };
         Err(Error::no_space(format!(
-            "{wanted}{}: drop what nobody needs, also from the recycle bin, or add a disk",
+            "{wanted}{}: add a disk, or check SHOW DATA and SHOW CATALOG RECYCLE BIN for data that is no longer needed",
             full.join("; ")
         )))
     }
@@ -101,7 +101,7 @@ impl TabletStore {
         sync::write(&self.tablets).retain(|_, tablet| !Arc::ptr_eq(tablet.disk(), disk));
         if is_new || !lost.is_empty() {
             let path = disk.root().display();
-            tracing::error!(%path, tablets = lost.len(), %error, "data directory failed: its replicas are set aside");
+            tracing::error!(%path, tablets = lost.len(), %error, "data directory failed: its replicas are offline");
             self.changed();
         }
     }

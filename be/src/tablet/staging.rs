@@ -96,7 +96,7 @@ impl Staging {
     /// Why rows of a tablet that a load wrote are not here.
     pub(crate) fn missing(&self, transaction: u64, tablet: u64) -> Error {
         if transaction == 0 {
-            return Error::not_found(format!("tablet {tablet}: a load went on without this backend"));
+            return Error::not_found(format!("tablet {tablet}: a load continued without this backend"));
         }
         let what = format!("tablet {tablet}: the rows of transaction {transaction} are not on this backend");
         match sync::lock(&self.state).broken.get(&transaction).and_then(|broken| broken.first()) {

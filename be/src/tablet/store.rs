@@ -75,7 +75,7 @@ impl TabletStore {
         if store.cluster_id()?.is_some() {
             for disk in store.usable_disks().filter(|disk| matches!(disk.cluster_id(), Ok(None))) {
                 let path = disk.root().display();
-                tracing::warn!(%path, "data directory is new and empty; a disk that belongs there is not mounted");
+                tracing::warn!(%path, "data directory is new and empty; check that its disk is mounted");
             }
         }
         let mut copies: HashMap<u64, Vec<Copy>> = HashMap::new();
@@ -145,7 +145,8 @@ impl TabletStore {
             Some(Choice::Differ(newest, reason)) => self.set_bad(&newest.disk, id, reason),
             Some(Choice::Serve(newest, older)) => {
                 if let Some(bad) = self.take_bad(id) {
-                    tracing::warn!(tablet = id, path = %bad.path.display(), "bad copy left, another one is served");
+                    tracing::warn!(tablet = id, path = %bad.path.display(), "ignoring a bad copy of a tablet; \
+                         another copy is served");
                 }
                 for copy in older {
                     if let Err(error) = self.move_to_trash(&copy.disk, id) {
@@ -207,7 +208,7 @@ impl TabletStore {
             self.mark_bad(tablet.id(), reason);
             // A restart should not have to find it out again; where this cannot be written, it will.
             if let Err(error) = std::fs::write(tablet.dir().join(BAD), file) {
-                tracing::warn!(tablet = tablet.id(), %error, "that a tablet is bad is not remembered");
+                tracing::warn!(tablet = tablet.id(), %error, "cannot record on disk that a tablet is corrupt");
             }
         }
     }
@@ -251,7 +252,7 @@ impl TabletStore {
             ErrorKind::Corrupt => fsx::write_at_any_cost(&path, &good)?,
             _ => fsx::write_durably(&path, &good)?,
         }
-        tracing::error!(tablet = tablet.id(), %fault, "a description was damaged on its disk, and is written again");
+        tracing::error!(tablet = tablet.id(), %fault, "rewriting tablet metadata that was damaged on disk");
         Ok(true)
     }
 
@@ -323,7 +324,9 @@ impl TabletStore {
     pub fn join_cluster(&self, cluster_id: &str) -> Result<()> {
         if let Some(mine) = self.cluster_id()?.filter(|mine| mine != cluster_id) {
             return Err(Error::conflict(format!(
-                "this backend belongs to cluster {mine}, not to {cluster_id}; to join another cluster, empty its data directories"
+                "this backend belongs to cluster {mine}, not to {cluster_id}; check the address in ALTER SYSTEM ADD \
+                 BACKEND. To move it, decommission it from its cluster first, then start it with empty data \
+                 directories"
             )));
         }
         for disk in self.usable_disks() {
@@ -432,7 +435,7 @@ fn finish_clones(disk: &Disk) -> Result<()> {
         let id = path.file_name().and_then(parse_id);
         match id.map(|id| disk.layout().tablet(id)) {
             Some(place) if !place.exists() && TabletMeta::load(&meta_file(&path)).is_ok() => {
-                tracing::info!(path = %place.display(), "a repair that was complete is put in force");
+                tracing::info!(path = %place.display(), "activated a completed replica clone");
                 fsx::rename_durably(&path, &place)?;
             }
             _ => fsx::remove(&path)?,

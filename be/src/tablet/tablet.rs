@@ -25,7 +25,7 @@ pub(crate) fn hash_file(path: &Path) -> Result<String> {
 
 /// A file that does not have its checksum.
 pub(crate) fn changed_bytes(name: &str) -> Error {
-    Error::corrupt(format!("the bytes of file {name} are not those that were written"))
+    Error::corrupt(format!("file {name} is corrupt: it does not match its checksum"))
 }
 
 /// A healthy tablet. Files of its description stay until compaction replaces them, then for a while, and as long as they

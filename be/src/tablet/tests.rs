@@ -137,7 +137,7 @@ fn what_a_load_that_went_on_without_this_backend_left_is_not_published() {
     wanted.tablets[0].rows_expected = true;
     let failures = store.publish(&wanted);
     assert_eq!((failures.len(), failures[0].0, failures[0].1.kind()), (1, 7, ErrorKind::NotFound));
-    assert!(failures[0].1.message().contains("went on without this backend"));
+    assert!(failures[0].1.message().contains("continued without this backend"));
     assert_eq!(state(&store, 8), (2, 0), "it had no share in the rows");
     // A copy of another replica has the version.
     stage(&store, 101, 7, &[1, 2, 3]);

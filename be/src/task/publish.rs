@@ -38,7 +38,8 @@ pub async fn run(ctx: &TaskContext, work: v1::PublishVersion) -> Result<Output> 
             && let Err(error) = store.discard(&[work.missed_transaction])
         {
             // It is still being written, by somebody who will not end it; or it is found when this backend registers again.
-            tracing::info!(transaction = work.missed_transaction, %error, "rows of a load that went on stay for now");
+            tracing::info!(transaction = work.missed_transaction, %error, "cannot discard the staged rows of a load \
+                 that continued without this backend");
         }
         // Of more tablets than a message of a report has, the report that follows tells the rest.
         let published = publish.tablets.iter().filter_map(|tablet| store.tablet(tablet.tablet_id));

@@ -44,7 +44,7 @@ impl tonic::codegen::Service<Request<Body>> for Objects {
             Ok(match request.uri().path() {
                 bulk::READ => bulk::answer(service.read(bulk::requests(request)).await),
                 bulk::WRITE => bulk::answer(service.write(bulk::requests(request)).await),
-                other => Status::unimplemented(format!("{other} is no call of this broker")).into_http(),
+                other => Status::unimplemented(format!("{other} is not a method of this broker")).into_http(),
             })
         }
         .boxed()

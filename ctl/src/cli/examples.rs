@@ -5,8 +5,8 @@ Examples:
   cofferctl cluster up --dir /tmp/c                  one frontend, three backends, one broker, on the standard ports
   cofferctl cluster up --dir /tmp/d --frontends 3 --port-base 20000
   cofferctl cluster status --dir /tmp/c --output json
-  cofferctl cluster stop --dir /tmp/c                it goes on with `start`
-  cofferctl cluster down --dir /tmp/c --purge        nothing is left of it
+  cofferctl cluster stop --dir /tmp/c                resume it with `start`
+  cofferctl cluster down --dir /tmp/c --purge        deletes its data and local backups
 
 Exit codes: 0 done, and with `status` every process is alive; 1 failed; 2 the request is wrong.";
 
@@ -21,7 +21,7 @@ Exit codes: 0 every row and checksum is back, 1 failed or different, 2 the reque
 
 pub(super) const BENCH: &str = "\
 Examples:
-  cofferctl bench --dir /tmp/b                       TPC-H scale factor 1 there and back, beside `cp -r`
+  cofferctl bench --dir /tmp/b                       TPC-H scale factor 1, compared with `cp -r`
   cofferctl bench --dir /tmp/b --only-small --frontends 3 --output json
   cofferctl bench backup --dir /tmp/b --location file:///mnt/backups --big 1GiB --tablets 0
   cofferctl bench incremental --dir /tmp/b --location file:///mnt/backups --peers restic --scenarios growth,many
@@ -40,16 +40,16 @@ pub(super) const CERTS: &str = "\
 Examples:
   cofferctl certs --dir certs --host fe1=10.0.0.1 --host be1=10.0.0.11,be1.example.com
   cofferctl certs --dir certs --host be2                   another machine, later
-  cofferctl certs --dir certs --host fe1=10.0.0.1 --renew  before its certificate ends
+  cofferctl certs --dir certs --host fe1=10.0.0.1 --renew  before its certificate expires
 
-To each machine go ca.pem, NAME.pem and NAME.key, owned by the user of the processes; ca.key stays with you.";
+Copy ca.pem, NAME.pem and NAME.key to each machine, owned by the service user. Keep ca.key private.";
 
 pub(super) const COMPLETION: &str = "\
 Examples:
   cofferctl completion bash > ~/.local/share/bash-completion/completions/cofferctl
   cofferctl completion zsh > ~/.zfunc/_cofferctl
 
-The packages bring them along.";
+The Debian packages install them.";
 
 #[cfg(test)]
 mod tests {

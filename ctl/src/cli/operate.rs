@@ -7,7 +7,7 @@ use std::path::PathBuf;
 /// Behind `cofferctl --help`.
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  cofferctl doctor --mysql fe1:9030               is the cluster well, and what is to be done?
+  cofferctl doctor --mysql fe1:9030               check a cluster and suggest fixes
   cofferctl doctor                                only this machine: configuration, disks, limits
   cofferctl migrate --from mysql://root@old:9030 --to mysql://root@new:9030 \\
       --repository safe --database shop --dry-run  what would happen
@@ -17,13 +17,13 @@ Examples:
   cofferctl completion bash > ~/.local/share/bash-completion/completions/cofferctl
 
 Passwords are better in the environment than in arguments: COFFER_PASSWORD, COFFER_FROM_PASSWORD, COFFER_TO_PASSWORD.
-Exit codes: 0 done and well, 1 failed or a problem was found, 2 the request is wrong, 3 see `migrate --help`,
+Exit codes: 0 success, 1 failed or a problem was found, 2 the request is wrong, 3 see `migrate --help`,
 4 and 5 see `repository --help`.";
 
 const DOCTOR: &str = "\
-What is checked: whether every port answers from here, whether a frontend leads, dead or unlike nodes, versions, full
-disks, certificates (with --ca), clocks (against the one of this machine), repositories that brokers cannot reach, tables with fewer replicas than
-they should have, root or admin without a password where other machines can log in; and of Coffer on this machine:
+What is checked: whether every port answers from here, whether a frontend leads, dead or mismatched nodes, versions,
+full disks, certificates (with --ca), clock skew from this machine, repositories that brokers cannot reach,
+under-replicated tables, root or admin without a password where other machines can log in; and on this machine:
 configuration files, certificates, data directories, space, open files.
 
 Exit codes: 0 no problem (there may be warnings), 1 a problem, 2 the request is wrong.
@@ -43,11 +43,11 @@ and a new --dir (and a new --label, if you gave one).
 Views move too, and are compared by their definition. Dynamic partitions are switched off at the target, so that none is
 dropped before you looked; --restore-property reserve_dynamic_partition_enable=true keeps them on.
 
-Where it stands is kept in DIR/state.json (no passwords): the same command given again goes on where it was, also when it
-was interrupted or a cluster was away; after the end it only compares again. --restore-property may be changed until the
+Progress is saved in DIR/state.json, without passwords. Repeat the command to resume, also if it
+was interrupted or a cluster was down; after the end it only compares again. --restore-property may be changed until the
 target has accepted the restore. The report is in DIR/report.txt and DIR/report.json.
 
-Exit codes: 0 all is equal and nothing came after the snapshot; 3 no difference was found, but the source went on, so
+Exit codes: 0 all is equal and nothing came after the snapshot; 3 no difference was found, but the source changed, so
 that not all, or nothing, could be compared; 1 failed, not equal, or the target was changed; 2 the checks refuse, nothing
 was done.
 
@@ -72,12 +72,12 @@ pub(crate) struct DoctorArgs {
     /// Its password.
     #[arg(long, env = "COFFER_PASSWORD", hide_env_values = true, default_value = "")]
     pub(crate) password: String,
-    /// Certificate of the cluster's authority (ca.pem of `cofferctl certs`): MySQL is asked over TLS, and every port has to
-    /// show a certificate of it.
+    /// The cluster's CA certificate (ca.pem from `cofferctl certs`). MySQL then uses TLS, and every port must
+    /// present a certificate that it signed.
     #[arg(long)]
     pub(crate) ca: Option<PathBuf>,
-    /// A certificate to show to the ports between processes, PEM, and its key. Without them those that the configuration of
-    /// this machine names below [tls].
+    /// A client certificate (PEM) for the gRPC ports. Default: the one in the [tls] section of
+    /// this machine's configuration.
     #[arg(long, requires_all = ["key", "ca"])]
     pub(crate) cert: Option<PathBuf>,
     /// The key of --cert.
@@ -107,16 +107,16 @@ pub(crate) struct MigrateArgs {
     /// Password at the target, unless --to has one.
     #[arg(long, env = "COFFER_TO_PASSWORD", hide_env_values = true, default_value = "")]
     pub(crate) to_password: String,
-    /// Certificate of the source's authority, PEM: ask it over TLS.
+    /// The source's CA certificate (PEM); connect to it with TLS.
     #[arg(long)]
     pub(crate) from_ca: Option<PathBuf>,
-    /// Likewise of the target.
+    /// The target's CA certificate (PEM); connect to it with TLS.
     #[arg(long)]
     pub(crate) to_ca: Option<PathBuf>,
     /// Name of the repository at the source.
     #[arg(long)]
     pub(crate) repository: String,
-    /// Its name at the target, when that is another.
+    /// Its name at the target, if it differs.
     #[arg(long)]
     pub(crate) to_repository: Option<String>,
     /// The database.

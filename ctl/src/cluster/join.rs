@@ -28,7 +28,7 @@ pub(crate) async fn until_ready(home: &Home, state: &State, limit: Duration) -> 
         let missing = match step(&mut session, state).await {
             Ok(None) => return Ok(()),
             Ok(Some(missing)) => missing,
-            Err(error) if error.kind() == ErrorKind::Denied => format!("{error} ({PASSWORD} has root's password)"),
+            Err(error) if error.kind() == ErrorKind::Denied => format!("{error} (set {PASSWORD} to root's password)"),
             Err(error) => error.to_string(),
         };
         wait_on(home, state, deadline, || missing).await?;
@@ -104,7 +104,8 @@ async fn step(session: &mut Session, state: &State) -> Result<Option<String>> {
             Some(row) => missing.push(format!("{} ({})", node.name, row.get("ErrMsg"))),
         }
     }
-    Ok((!missing.is_empty()).then(|| format!("the frontend does not see alive: {}", missing.join(", "))))
+    Ok((!missing.is_empty())
+        .then(|| format!("the frontend does not report these nodes as alive: {}", missing.join(", "))))
 }
 
 fn find<'a>(rows: &'a [Row], node: &Node, port: &str) -> Option<&'a Row> {

@@ -45,8 +45,8 @@ pub(crate) async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State
     if home.has_cluster() {
         let dir = home.dir().display();
         return Err(Error::invalid(format!(
-            "{dir} holds a cluster already: `cofferctl cluster start --dir {dir}` starts it, \
-             `cofferctl cluster down --purge --dir {dir}` removes it"
+            "{dir} holds a cluster already: start it with `cofferctl cluster start --dir {dir}`, or choose another \
+             --dir. `cofferctl cluster down --purge --dir {dir}` permanently deletes its data and local backups"
         )));
     }
     let nodes = layout::plan(args)?;

@@ -102,7 +102,8 @@ pub(crate) fn find_program(name: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file()).ok_or_else(|| {
         coffer_stdx::Error::not_found(format!(
-            "program {name} is neither beside cofferctl ({}) nor on PATH: build it with `cargo build --release`",
+            "program {name} is neither in cofferctl's directory ({}) nor on PATH: build it with `cargo build \
+             --release`",
             beside.display()
         ))
     })

@@ -220,9 +220,9 @@ impl Home {
         }
         let (new, old) = (self.dir.display(), made.display());
         Err(Error::invalid(format!(
-            "the cluster in {new} was made in {old}, which the files in {new}/conf name: move it back, or put {new} in the \
-             place of {old} in {new}/conf/*.toml and in {new}/cluster.json (a cluster whose processes run is stopped first, \
-             where it was)"
+            "the cluster in {new} was made in {old}, and the files in {new}/conf still refer to that path: move it \
+             back, or replace {old} with {new} in {new}/conf/*.toml and {new}/cluster.json (if it is running, stop \
+             it at the old path first)"
         )))
     }
 
@@ -239,7 +239,7 @@ impl Home {
         match file.try_lock() {
             Ok(()) => Ok(file),
             Err(std::fs::TryLockError::WouldBlock) => {
-                let text = format!("another cofferctl works on {}: wait for it", self.dir.display());
+                let text = format!("another cofferctl is using {}: wait for it", self.dir.display());
                 Err(Error::new(ErrorKind::Conflict, text))
             }
             Err(std::fs::TryLockError::Error(error)) => Err(error).context(|| format!("lock {}", path.display())),

@@ -58,8 +58,8 @@ impl JobProgress {
         let first = self.tasks.iter_mut().find(|(key, task)| moves(key) && task.running);
         if let Some((_, task)) = first.filter(|_| stands && quiet) {
             task.error = Some(format!(
-                "nothing was moved for {} s: does the storage answer (SHOW REPOSITORIES, SHOW BROKER), or is a \
-                 max_bytes_per_second too low?",
+                "no data was transferred for {} s: check that the storage responds (SHOW REPOSITORIES, SHOW BROKER) \
+                 and that max_bytes_per_second is not too low",
                 WINDOW.as_secs()
             ));
         }
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(told(running(Some("refused"), 5), Some(1.0), 60), None, "it goes on");
         assert_eq!(told(running(None, 5), Some(1.0), 60), None);
         assert_eq!(told(running(None, 0), None, 15), None, "it has only begun");
-        assert!(told(running(None, 5), None, 16).unwrap().starts_with("nothing was moved for 15 s"));
+        assert!(told(running(None, 5), None, 16).unwrap().starts_with("no data was transferred for 15 s"));
     }
 
     #[test]

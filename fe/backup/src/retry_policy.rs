@@ -79,9 +79,7 @@ pub(super) fn is_passing(kind: ErrorKind) -> bool {
 /// The error of a task, as it counts when the properties of its repository were changed after it had read them.
 pub(super) fn with_new_keys(error: Error) -> Error {
     match error.kind() {
-        ErrorKind::Denied => {
-            Error::unavailable(format!("{error} (tried again with the properties that the repository has now)"))
-        }
+        ErrorKind::Denied => Error::unavailable(format!("{error} (retrying with the repository's current properties)")),
         _ => error,
     }
 }

@@ -126,10 +126,10 @@ impl Memory {
         let mut bad = self.bad.iter().filter(is_news);
         let named = bad.by_ref().take(MAX_NAMED_REPLICAS).map(|((tablet, backend), error)| {
             let why: String = error.message().chars().take(MAX_REASON_CHARS).collect();
-            format!("the replica of tablet {tablet} on backend {backend} was passed over: {why}")
+            format!("the replica of tablet {tablet} on backend {backend} was skipped: {why}")
         });
         let mut words: Vec<String> = named.collect();
-        words.extend(bad.next().map(|_| "more replicas than these were passed over".to_owned()));
+        words.extend(bad.next().map(|_| "more replicas were skipped than are listed here".to_owned()));
         words.extend(self.vain.in_words());
         words
     }
@@ -348,7 +348,7 @@ mod tests {
         let mut memory = Memory::default();
         assert!(memory.passed_over().is_empty());
         memory.bad.insert((T, B), Error::corrupt("wrong bytes"));
-        assert_eq!(memory.passed_over(), ["the replica of tablet 7 on backend 1 was passed over: wrong bytes"]);
+        assert_eq!(memory.passed_over(), ["the replica of tablet 7 on backend 1 was skipped: wrong bytes"]);
         for tablet in 0..100 {
             memory.bad.insert((TabletId(tablet), B), Error::corrupt("x".repeat(10_000)));
         }

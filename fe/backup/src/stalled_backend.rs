@@ -67,7 +67,7 @@ impl StalledBackends {
         let vain = self.0.iter().filter(|(_, tries)| tries.are_in_vain());
         vain.map(|(backend, tries)| {
             let minutes = VAIN_AFTER_MS / 60_000;
-            format!("backend {backend} could store nothing in the repository for {minutes} minutes: {}", tries.error)
+            format!("backend {backend} could not write to the repository for {minutes} minutes: {}", tries.error)
         })
     }
 }
@@ -89,7 +89,7 @@ mod tests {
         vain.failed(B, &error, VAIN_AFTER_MS + 1);
         assert!(vain.avoids(B, VAIN_AFTER_MS + 1) && !vain.avoids(BackendId(2), VAIN_AFTER_MS + 1));
         assert!(!vain.avoids(B, VAIN_AFTER_MS + 1 + AVOIDED_MS));
-        let words = "backend 1 could store nothing in the repository for 10 minutes: refused";
+        let words = "backend 1 could not write to the repository for 10 minutes: refused";
         assert_eq!(vain.in_words().collect::<Vec<_>>(), [words]);
         vain.stored(B);
         assert!(!vain.is_in_doubt(B, 2 * VAIN_AFTER_MS));

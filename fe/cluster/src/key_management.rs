@@ -62,7 +62,7 @@ fn complaint(meta: &Meta, vault: &Vault) -> String {
     let frontends = meta.view(|state| state.frontends.len());
     let waits = || !makes_a_key(meta.node_id(), frontends) && !vault.is_ready() && !vault.load().unwrap_or(false);
     match lacks_a_key(meta, vault) || waits() {
-        true => format!("it has no key for secrets of repositories: {}", vault.advice()),
+        true => format!("it has no metadata key for repository secrets: {}", vault.advice()),
         false => String::new(),
     }
 }
@@ -74,7 +74,9 @@ async fn look(meta: &Meta, vault: &Vault) -> Result<()> {
     }
     if lacks {
         let advice = vault.advice();
-        return Err(Error::not_found(format!("the metadata holds sealed secrets whose key is not here: {advice}")));
+        return Err(Error::not_found(format!(
+            "this frontend lacks the key for the encrypted secrets in the metadata: {advice}"
+        )));
     }
     seal_what_is_plain(meta, vault).await
 }
@@ -88,13 +90,13 @@ async fn seal_what_is_plain(meta: &Meta, vault: &Vault) -> Result<()> {
     }
     if !vault.is_ready() {
         let advice = vault.advice();
-        return Err(Error::not_found(format!("there is no key for secrets in the metadata here: {advice}")));
+        return Err(Error::not_found(format!("this frontend has no metadata key: {advice}")));
     }
     for change in meta.view(plain) {
         let properties = vault.seal(&change.properties)?;
         let repository = change.repository;
         meta.propose(Command::AlterRepository(AlteredRepository { properties, ..change })).await?;
-        tracing::info!(%repository, "sealed secrets that an older version had left in plain text");
+        tracing::info!(%repository, "encrypted the secrets that an older version stored in plain text");
     }
     Ok(())
 }

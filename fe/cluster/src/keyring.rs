@@ -96,7 +96,9 @@ impl Vault {
     /// Make a key, durably, for a cluster that has none.
     pub fn create(&self) -> Result<()> {
         let mut bytes = [0; KEY_BYTES];
-        SystemRandom::new().fill(&mut bytes).map_err(|_| Error::unavailable("the system gives no random bytes"))?;
+        SystemRandom::new()
+            .fill(&mut bytes)
+            .map_err(|_| Error::unavailable("the system's random number generator failed"))?;
         let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
         if keys.is_empty() {
             let key = Key::new(bytes);
@@ -106,12 +108,14 @@ impl Vault {
                 (Err(error), Some(inner)) => {
                     write(inner, &key)?;
                     let (wanted, file) = (self.path.display(), inner.display());
-                    tracing::warn!(%error, "the metadata key lies beside what it opens: move {file} to {wanted}, on every frontend");
+                    tracing::warn!(%error, "the metadata key is stored with the metadata that it protects: move \
+                         {file} to {wanted}, on every frontend");
                     inner
                 }
             };
             keys.push(key);
-            tracing::info!(file = %path.display(), "made a key for secrets in the metadata; keep a copy of it");
+            tracing::info!(file = %path.display(), "created the metadata key, which encrypts repository secrets; \
+                 keep a copy of it");
         }
         Ok(())
     }
@@ -119,8 +123,8 @@ impl Vault {
     /// Where the missing key comes from.
     pub fn advice(&self) -> String {
         format!(
-            "copy {} from a frontend that has it (mode 600, owned by the user of the process), adding its lines where the file is \
-             there already; it is read at once",
+            "copy {} from a frontend that has it (mode 600, owned by the user of the process), or append its lines if \
+             the file exists; no restart is needed",
             self.path.display()
         )
     }
@@ -162,8 +166,8 @@ impl Vault {
         let key = self.keys.read().unwrap_or_else(PoisonError::into_inner).first().cloned();
         let key = key.ok_or_else(|| {
             Error::unavailable(format!(
-                "the leading frontend has no key for secrets in the metadata: {}. If no frontend has one: `cofferctl secret new --to \
-                 FILE` makes it",
+                "the leading frontend has no key for secrets in the metadata: {}. If no frontend has one, create it \
+                 with `cofferctl secret new --to FILE`",
                 self.advice()
             ))
         })?;
@@ -175,13 +179,17 @@ impl Vault {
     }
 
     fn opened(&self, name: &str, sealed: &str) -> Result<String> {
-        let damaged = || Error::corrupt(format!("property {name} of a repository is sealed, but damaged"));
+        let damaged = || {
+            Error::corrupt(format!(
+                "property {name} of a repository is damaged and cannot be decrypted; set it again with ALTER REPOSITORY"
+            ))
+        };
         let (id, encoded) = sealed.split_once(':').ok_or_else(damaged)?;
         let key = self.keys.read().unwrap_or_else(PoisonError::into_inner).iter().find(|key| key.id == id).cloned();
         let key = key.ok_or_else(|| {
             Error::unavailable(format!(
-                "property {name} of a repository is sealed with metadata key {id}, which this frontend does not have: {}. If it is \
-                 lost, give the property again with ALTER REPOSITORY",
+                "property {name} of a repository is encrypted with metadata key {id}, which this frontend does not \
+                 have: {}. If it is lost, give the property again with ALTER REPOSITORY",
                 self.advice()
             ))
         })?;
@@ -203,12 +211,14 @@ fn id_of(value: &str) -> Option<&str> {
 /// Nonce and sealed bytes, bound to `about`.
 fn seal_bytes(key: &[u8; KEY_BYTES], about: &[u8], plain: &[u8]) -> Result<Vec<u8>> {
     let mut nonce = [0; NONCE_LEN];
-    SystemRandom::new().fill(&mut nonce).map_err(|_| Error::unavailable("the system gives no random bytes"))?;
+    SystemRandom::new()
+        .fill(&mut nonce)
+        .map_err(|_| Error::unavailable("the system's random number generator failed"))?;
     let mut sealed = plain.to_vec();
     let cipher = Key::new(*key).cipher()?;
     cipher
         .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(about), &mut sealed)
-        .map_err(|_| Error::limit("a secret is too long to be sealed"))?;
+        .map_err(|_| Error::limit("a secret is too long to be encrypted"))?;
     Ok([&nonce[..], &sealed].concat())
 }
 

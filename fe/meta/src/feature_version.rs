@@ -76,8 +76,8 @@ pub fn check(state: &State, command: &Command) -> Result<()> {
         return Ok(());
     }
     Err(Error::not_supported(
-        "some frontends are of an earlier build, which does not know this change of the metadata: upgrade all of them, \
-         SHOW FRONTENDS lists their versions",
+        "some frontends run an earlier build that does not support this operation: upgrade all of them; SHOW \
+         FRONTENDS lists their versions",
     ))
 }
 
@@ -87,8 +87,8 @@ pub fn readable(state: &State) -> Result<()> {
         return Ok(());
     }
     Err(Error::not_supported(format!(
-        "the metadata follows rules {} of a newer build, this one (version {}) knows them up to {KNOWN}: start the newer build \
-         again",
+        "metadata version {} was written by a newer build; this frontend (version {}) supports up to {KNOWN}: upgrade \
+         this frontend",
         state.rules,
         env!("CARGO_PKG_VERSION")
     )))
@@ -116,6 +116,6 @@ mod tests {
     fn a_state_of_a_newer_build_is_refused_by_name() {
         readable(&State { rules: KNOWN, ..State::default() }).unwrap();
         let error = readable(&State { rules: KNOWN + 1, ..State::default() }).unwrap_err();
-        assert!(error.message().contains("start the newer build again"), "{error}");
+        assert!(error.message().contains("upgrade this frontend"), "{error}");
     }
 }

@@ -139,7 +139,7 @@ fn renamed(plan: LogicalPlan, view: &View) -> Result<LogicalPlan> {
     let columns = plan.schema().columns();
     if columns.len() != view.columns.len() {
         return Err(Error::conflict(format!(
-            "its query has {} columns now and had {} when it was made: make it anew",
+            "its query has {} columns now and had {} when it was created: redefine it with ALTER VIEW",
             columns.len(),
             view.columns.len()
         )));

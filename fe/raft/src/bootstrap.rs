@@ -90,10 +90,10 @@ async fn open(opening: Opening) -> Result<Meta> {
 /// Nobody said whose an empty directory is.
 fn nobody_s(dir: &Path, address: &str) -> Error {
     Error::invalid(format!(
-        "metadata directory {} is empty, and nothing says to which cluster this frontend ({address}) belongs. To join a \
-         cluster, or when the disk of a frontend was lost, name another frontend of it in the option helper, after ALTER SYSTEM \
-         ADD FOLLOWER \"{address}\" there. To begin a new cluster, run `coffer-fe init` once with the same configuration, as the \
-         user that this process runs as",
+        "metadata directory {} is empty, so this frontend ({address}) belongs to no cluster. To join a cluster or \
+         replace a lost disk, run ALTER SYSTEM ADD FOLLOWER \"{address}\" there and set the option helper to one of \
+         its frontends. To create a new cluster, run `coffer-fe init` once with the same configuration, as the user \
+         that this process runs as",
         dir.display()
     ))
 }
@@ -104,8 +104,8 @@ async fn same_cluster(home: &Home, helper: &str, dir: &Path) -> Result<()> {
     let peers = Peers::new(home.identity.cluster_id.clone(), home.identity.node_id);
     match peers.status(helper, limits::STATUS_WITHIN).await {
         Err(error) if error.kind() == ErrorKind::Conflict => Err(Error::conflict(format!(
-            "metadata directory {} cannot join the cluster of the helper: {error}. To join it, empty the directory; to stay, \
-             start without a helper",
+            "metadata directory {} cannot join the cluster of the helper: {error}. To stay in the current cluster, \
+             start without a helper. To join the other one, move this directory aside and start with an empty one",
             dir.display()
         ))),
         Ok(_) | Err(_) => Ok(()),
@@ -219,9 +219,9 @@ async fn check_address(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Re
     };
     match raft.with_raft_state(known).await.map_err(|error| stopped(&error))? {
         Some(known) if known != address => Err(Error::invalid(format!(
-            "this frontend says it is reached at {address} (options host, grpc_advertise, grpc_listen), but its cluster knows \
-             it as {known}: use that address again, or DROP it there, ADD it as {address} and start it with --helper and an \
-             empty metadata directory"
+            "this frontend is configured with the address {address} (options host, grpc_advertise, grpc_listen), but \
+             its cluster knows it as {known}: use that address again, or DROP it there, ADD it as {address} and \
+             start it with --helper and an empty metadata directory"
         ))),
         _ => Ok(()),
     }

@@ -134,9 +134,9 @@ impl Home {
             return Ok(());
         }
         Err(Error::corrupt(format!(
-            "metadata directory {} belongs to frontend {} of cluster {}, but its log is gone: put the directory back as it \
-             was last; else DROP this frontend, ADD it again and start it with --helper and an empty directory, or, when it \
-             is the only one, import an exported image",
+            "metadata directory {} belongs to frontend {} of cluster {}, but its log is gone: restore the directory's \
+             latest contents; otherwise DROP this frontend, ADD it again and start it with --helper and an empty \
+             directory, or, when it is the only one, import an exported image",
             self.dir.display(),
             self.identity.node_id,
             self.identity.cluster_id

@@ -36,7 +36,7 @@ const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
 pub(super) async fn answer(core: &Core, request: &v1::PreVoteRequest) -> Result<v1::PreVoteReply> {
     let asker = request.peer.as_ref().map_or(0, |peer| peer.from);
     let theirs: Option<LogId> = serde_json::from_slice(&request.last)
-        .map_err(|error| Error::invalid(format!("a question for a vote cannot be read: {error}")))?;
+        .map_err(|error| Error::invalid(format!("cannot decode a pre-vote request: {error}")))?;
     let judged = match core.hearing.judge(&core.raft, (asker, theirs)) {
         Ok(()) => {
             let reached = core.peers.reaches((asker, &request.address), REACH_WITHIN).await;
@@ -205,7 +205,7 @@ fn complain(refusals: Refusals, last: &mut Option<Instant>) {
     let answers: Vec<String> = refusals.into_iter().map(|(id, said)| format!("fe_{id}: {said}")).collect();
     tracing::warn!(
         answers = answers.join("; "),
-        "no leader is heard here, and no majority would vote for this frontend; it does not stand for election"
+        "no leader is reachable, and no majority would vote for this frontend; it does not stand for election"
     );
 }
 

@@ -142,7 +142,7 @@ impl Meta {
                     }
                 };
                 let written = written.map_err(|_| {
-                    Error::timeout("the change found no place in the metadata log in time; it may still take effect")
+                    Error::timeout("timed out appending the change to the metadata log; it may still take effect")
                 })?;
                 written.map_err(|error| refused(&error))?.into_result()
             }
@@ -197,7 +197,7 @@ impl Meta {
     /// Why statements that need the leader would not be answered now through this frontend; `None`: they would.
     pub fn unready(&self) -> Option<String> {
         if self.view(|state| state.cluster_id.is_empty()) {
-            return Some("this frontend has not heard of its cluster yet".to_owned());
+            return Some("this frontend has not been contacted by its cluster yet".to_owned());
         }
         let Log::Raft { core, .. } = &self.log else { return None };
         match self.leader() {
@@ -214,7 +214,7 @@ impl Meta {
                 limits::STEP_DOWN_AFTER.as_millis()
             )),
             Leader::Unknown => {
-                Some(format!("no leader has spoken to this frontend for {} ms", core.hearing.silent().as_millis()))
+                Some(format!("no leader has contacted this frontend for {} ms", core.hearing.silent().as_millis()))
             }
         }
     }

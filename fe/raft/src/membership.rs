@@ -194,8 +194,8 @@ pub async fn gone(meta: &Meta, ids: &[NodeId]) -> Result<()> {
     );
     let late = |_| {
         Error::timeout(
-            "the frontend was dropped from the catalog, but its vote was not taken from it yet; the leader goes on with \
-             that as soon as a majority answers",
+            "the frontend was dropped from the catalog, but is still a Raft voter; the leader removes it as soon as a \
+             majority answers",
         )
     };
     left.await.map(drop).map_err(late)

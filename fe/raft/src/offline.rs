@@ -159,7 +159,7 @@ pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
             dir.display()
         )));
     }
-    let last = meta.last_log_id.ok_or_else(|| Error::invalid("the image is of a frontend that had nothing"))?;
+    let last = meta.last_log_id.ok_or_else(|| Error::invalid("the image contains no metadata"))?;
     // An id that nobody has or had: whoever was dropped must not take it for its own.
     let known = meta.last_membership.nodes().map(|(id, _)| *id).chain(state.frontends.keys().copied()).max();
     let id = state.next_frontend.max(known.unwrap_or(0) + 1);

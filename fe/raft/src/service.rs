@@ -136,8 +136,8 @@ impl Service {
         let rules = self.meta.view(|state| state.rules);
         if request.rules < rules {
             return Err(Error::not_supported(format!(
-                "frontend {address} is of an earlier build, which does not know how this cluster writes its metadata (rules \
-                 {rules}): install the version that the other frontends have"
+                "frontend {address} runs an earlier build that does not support this cluster's metadata version \
+                 ({rules}): install the version that the other frontends have"
             )));
         }
         let found = self.meta.view(|state| state.frontends.values().find(|one| one.address() == *address).cloned());

@@ -183,9 +183,9 @@ async fn a_frontend_stops_at_rules_that_only_newer_builds_know() {
     assert_eq!(meta.view(|state| state.rules), feature_version::KNOWN, "nobody else has to be waited for");
     let newer = Command::UseRules { rules: feature_version::KNOWN + 1 };
     assert!(meta.propose(newer).await.is_err());
-    assert!(meta.failed().await.message().contains("start the newer build again"));
+    assert!(meta.failed().await.message().contains("upgrade this frontend"));
     meta.stop().await;
     drop(meta);
     let error = damaged(dir.path()).await;
-    assert!(error.contains("start the newer build again"), "{error}");
+    assert!(error.contains("upgrade this frontend"), "{error}");
 }

@@ -31,7 +31,7 @@ async fn run(meta: &Meta) {
             && let Err(error) = raise(meta, core).await
             && told.as_ref() != Some(&error)
         {
-            tracing::info!(%error, "the metadata goes on by the rules of an earlier build for now");
+            tracing::info!(%error, "the metadata version cannot be raised yet");
             told = Some(error);
         }
         tokio::select! {
@@ -51,7 +51,7 @@ async fn raise(meta: &Meta, core: &Core) -> Result<()> {
     let answers = join_all(asked).await.into_iter().collect::<Result<Vec<_>>>()?;
     if let Some(rules) = raised(meta.view(|state| state.rules), answers.iter().map(|answer| answer.rules)) {
         meta.propose(Command::UseRules { rules }).await?;
-        tracing::info!(rules, "all frontends know these rules of the metadata; they hold from now on");
+        tracing::info!(rules, "raised the metadata version, which all frontends now support");
     }
     Ok(())
 }

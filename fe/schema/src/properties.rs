@@ -103,7 +103,7 @@ pub fn without_effect(kept: &Properties, indexes: bool) -> Option<String> {
     let names: Vec<&str> = kept.keys().map(String::as_str).filter(idle).collect();
     let properties = (!names.is_empty()).then(|| format!("properties {}", names.join(", ")));
     let parts: Vec<String> = properties.into_iter().chain(indexes.then(|| "indexes".to_owned())).collect();
-    (!parts.is_empty()).then(|| format!("kept, and without effect here: {}", parts.join("; ")))
+    (!parts.is_empty()).then(|| format!("stored, but without effect in Coffer: {}", parts.join("; ")))
 }
 
 /// Check the properties of a database: replicas of tables that do not say, and whatever else its owner wants to keep there.
@@ -125,7 +125,7 @@ pub fn for_database(properties: &Properties) -> Result<Option<u32>> {
 pub fn for_partition(properties: &Properties) -> Result<Option<u32>> {
     let checked = for_create(properties)?;
     match checked.kept.keys().find(|key| key.starts_with(DYNAMIC) || key.as_str() == COLOCATE_WITH) {
-        Some(key) => Err(Error::invalid(format!("{key} is no property of a partition"))),
+        Some(key) => Err(Error::invalid(format!("{key} is not a partition property"))),
         None => Ok(checked.replication_num),
     }
 }
@@ -141,7 +141,7 @@ pub fn replicas_to_set(properties: &Properties, table: &Table) -> Result<Option<
     }
     if !table.partition_columns.is_empty() {
         return Err(Error::invalid(format!(
-            "table '{}' has partitions: use MODIFY PARTITION (*) SET (\"{key}\" = ...) for those there are, and \
+            "table '{}' has partitions: use MODIFY PARTITION (*) SET (\"{key}\" = ...) for existing ones, and \
              default.{key} for new ones",
             table.name
         )));
@@ -335,11 +335,11 @@ mod tests {
     fn who_gives_what_does_nothing_is_told() {
         let kept = properties(&[("storage_format", "V2"), ("compression", "zstd"), ("colocate_with", "g")]);
         let told = without_effect(&kept, false).unwrap();
-        assert_eq!(told, "kept, and without effect here: properties compression, storage_format");
+        assert_eq!(told, "stored, but without effect in Coffer: properties compression, storage_format");
         assert_eq!(without_effect(&kept, true), Some(format!("{told}; indexes")));
         assert_eq!(without_effect(&properties(&[("dynamic_partition.enable", "true")]), false), None);
         let hot = properties(&[("dynamic_partition.hot_partition_num", "2"), ("dynamic_partition.end", "3")]);
-        let told = "kept, and without effect here: properties dynamic_partition.hot_partition_num";
+        let told = "stored, but without effect in Coffer: properties dynamic_partition.hot_partition_num";
         assert_eq!(without_effect(&hot, false).as_deref(), Some(told));
     }
 

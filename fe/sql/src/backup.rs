@@ -124,7 +124,7 @@ fn restore_database(cursor: &mut Cursor<'_>) -> Result<RestoreDatabase> {
 fn in_database(label: ObjectName, database: Option<String>) -> Result<ObjectName> {
     match (&label.database, database) {
         (Some(twice), Some(database)) => Err(Error::invalid(format!(
-            "the database is named twice: '{database}' behind DATABASE and '{twice}' before the label"
+            "the database is named twice: '{database}' after DATABASE and '{twice}' before the label"
         ))),
         (None, Some(database)) => Ok(ObjectName { database: Some(database), name: label.name }),
         (_, None) => Ok(label),

@@ -17,7 +17,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
         return Err(Error::not_supported("USING in DELETE is not supported"));
     }
     if cursor.at_end() {
-        return Err(Error::invalid("Where clause is not set: use TRUNCATE TABLE to remove all rows"));
+        return Err(Error::invalid(
+            "Where clause is not set: DELETE needs a condition. TRUNCATE TABLE removes all rows permanently",
+        ));
     }
     cursor.need("WHERE")?;
     let mut conditions = vec![condition(cursor)?];

@@ -139,9 +139,9 @@ const SHOW_MORE: [&str; 9] =
 const INSTEAD: [(&str, &str); 3] = [
     (
         "ADMIN REPAIR",
-        "replicas are repaired without being asked, and SHOW PROC \"/cluster_health/tablet_health\" counts those that wait",
+        "replicas are repaired automatically, and SHOW PROC \"/cluster_health/tablet_health\" counts those that wait",
     ),
-    ("SHOW LOAD", "SHOW TRANSACTION tells of loads"),
+    ("SHOW LOAD", "SHOW TRANSACTION lists loads"),
     ("SHOW TRASH", "ADMIN CLEAN TRASH empties it"),
 ];
 

@@ -40,9 +40,7 @@ pub(super) async fn run(context: &Context, session: &Session, statement: Account
             let digests = password.as_ref().map(Digests::of).unwrap_or_default();
             let excused = if_not_exists.then_some(ErrorKind::AlreadyExists);
             warning = name.comes_from_a_name().then(|| {
-                format!(
-                    "nobody can log in as {name}: names of machines are not looked up; give an address such as '10.1.%'"
-                )
+                format!("nobody can log in as {name}: host names are not resolved; give an address such as '10.1.%'")
             });
             (AccountChange::CreateUser { name, digests, roles }, excused)
         }

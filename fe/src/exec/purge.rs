@@ -27,7 +27,7 @@ async fn follow(context: Context) {
             continue;
         }
         if let Err(error) = sweep(&context).await {
-            tracing::warn!(%error, "the recycle bin could not be swept");
+            tracing::warn!(%error, "cannot purge expired entries from the recycle bin");
         }
     }
 }

@@ -103,8 +103,9 @@ fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> 
             let taken = !table.partition_columns.is_empty() && table.partition(&recover.name).is_some();
             if recover.as_name.is_none() && taken {
                 return Err(Error::already_exists(format!(
-                    "partition[{}] already exist in table[{}]: ALTER TABLE {1} DROP PARTITION {0} FORCE makes room for what a \
-                     restore replaced, but permanently deletes the rows that the partition holds now",
+                    "partition[{}] already exist in table[{}]: to recover what a restore replaced, move the current \
+                     partition to the recycle bin with ALTER TABLE {1} DROP PARTITION {0}, then RECOVER the earlier \
+                     one by its id from SHOW CATALOG RECYCLE BIN",
                     recover.name, table.name
                 ))
                 .numbered(error::number::SAME_PARTITION));

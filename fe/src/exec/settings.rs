@@ -30,14 +30,14 @@ fn fixed() -> [(&'static str, String, &'static str, &'static str); 7] {
         ("enable_table_level_backup_concurrency", "false".to_owned(), switch, "one job runs in a database at a time"),
         ("force_olap_table_replication_num", "0".to_owned(), number, "every table has the replicas it was made with"),
         ("ignore_backup_tmp_partitions", "false".to_owned(), switch, "there are no temporary partitions"),
-        ("label_regex_length", NAME_CHARACTERS.1.to_string(), number, "most characters of a label"),
+        ("label_regex_length", NAME_CHARACTERS.1.to_string(), number, "maximum length of a label"),
         (
             "max_backup_restore_job_num_per_db",
             MAX_ENDED_JOBS_PER_DATABASE.to_string(),
             number,
             "ended jobs that are kept",
         ),
-        ("table_name_length_limit", NAME_CHARACTERS.0.to_string(), number, "most characters of the name of a table"),
+        ("table_name_length_limit", NAME_CHARACTERS.0.to_string(), number, "maximum length of a table name"),
     ]
 }
 
@@ -99,7 +99,7 @@ pub(super) fn set(context: &Context, wanted: &Properties, everywhere: bool) -> R
         && let Some(own) = OWN.iter().find(|own| wanted.contains_key(**own))
     {
         return Err(Error::invalid(format!(
-            "option '{own}' is of this frontend alone, the others are of the leader: set it in a statement of its own"
+            "option '{own}' applies to this frontend and the others to the leader: set it in a separate statement"
         )));
     }
     if everywhere && context.meta.view(|state| state.frontends.len() > 1) {

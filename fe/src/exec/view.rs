@@ -87,7 +87,8 @@ fn columns(create: &CreateView, described: &Described) -> Result<Vec<Column>> {
 
 fn not_a_view(database: &str, name: &str) -> Error {
     let full = format!("{database}.{name}");
-    Error::invalid(format!("'{full}' is not VIEW. Use 'DROP TABLE {full}'.")).numbered(number::NOT_OF_THAT_KIND)
+    Error::invalid(format!("'{full}' is not VIEW. It is a table: check the name. SHOW VIEWS lists the views."))
+        .numbered(number::NOT_OF_THAT_KIND)
 }
 
 /// DROP VIEW.

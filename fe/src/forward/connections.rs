@@ -60,7 +60,7 @@ fn settle(unknown: Error, answers: Answers) -> Result<Answer> {
     if silent.is_empty() {
         return Err(unknown);
     }
-    let text = format!("{}; it may be at frontend {}, which did not say", unknown.message(), silent.join(", "));
+    let text = format!("{}; it may be at frontend {}, which did not answer", unknown.message(), silent.join(", "));
     Err(Error::new(unknown.kind(), text).numbered(unknown.number()))
 }
 
@@ -84,6 +84,6 @@ mod tests {
             panic!("nobody knows it")
         };
         assert_eq!((error.kind(), error.number()), (ErrorKind::NotFound, number::UNKNOWN_THREAD));
-        assert!(error.message().contains("h:1, which did not say"), "{error}");
+        assert!(error.message().contains("h:1, which did not answer"), "{error}");
     }
 }

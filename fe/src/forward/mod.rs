@@ -203,9 +203,9 @@ fn nobody(error: &Error) -> Error {
 
 fn unclear(error: &Error, repeatable: bool) -> Error {
     let advice = if repeatable {
-        "give the same statement again in this session: it is not done twice"
+        "repeat the statement in this session: it will not be applied twice"
     } else {
-        "look before you give it again"
+        "check its result before repeating it"
     };
     Error::unavailable(format!(
         "the leader was lost while it ran the statement ({error}); it may or may not have taken effect, {advice}"

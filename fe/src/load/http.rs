@@ -97,7 +97,7 @@ fn location(user: &str, password: &Secret, backend: &str, path: &str) -> Result<
     let (scheme, path) = (http_scheme(), escaped(path, |byte| byte.is_ascii()));
     let address = format!("{scheme}://{user}:{password}@{backend}{path}");
     HeaderValue::from_str(&address)
-        .map_err(|_| Error::invalid("the path of the load has characters that no address has"))
+        .map_err(|_| Error::invalid("the path of the load contains characters that are not valid in a URL"))
 }
 
 fn is_unreserved(byte: u8) -> bool {

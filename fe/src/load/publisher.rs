@@ -359,7 +359,7 @@ impl Publisher {
                     match loads.abort(id, late.message()).await {
                         Ok(()) => loads.note_late(id.0, &late),
                         Err(error) => {
-                            tracing::info!(transaction = %id, %error, "a load that is late cannot be aborted");
+                            tracing::info!(transaction = %id, %error, "cannot abort a timed-out load");
                         }
                     }
                     id
@@ -381,7 +381,7 @@ impl Publisher {
             let meta = self.loads.shared.meta.clone();
             self.proposals.spawn(async move {
                 if let Err(error) = meta.propose(Command::PurgeTransactions { before_ms }).await {
-                    tracing::info!(%error, "old labels stay for now");
+                    tracing::info!(%error, "cannot expire old load labels yet");
                 }
                 TransactionId::default()
             });

@@ -76,7 +76,9 @@ pub(super) fn cipher(key: &[u8; KEY_BYTES]) -> Result<LessSafeKey> {
 
 pub(super) fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| Error::unavailable("the system gives no random bytes"))?;
+    SystemRandom::new()
+        .fill(&mut bytes)
+        .map_err(|_| Error::unavailable("the system's random number generator failed"))?;
     Ok(bytes)
 }
 

@@ -81,7 +81,7 @@ async fn every_flipped_bit_and_every_cut_is_seen() {
     }
     let mut longer = bytes.clone();
     longer.push(0);
-    assert!(read(&name, &longer, 64).await.unwrap_err().message().contains("goes on"));
+    assert!(read(&name, &longer, 64).await.unwrap_err().message().contains("data after its end"));
 }
 
 #[tokio::test]

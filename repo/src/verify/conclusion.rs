@@ -103,7 +103,8 @@ impl Repository {
             && let Err(error) = unless_transient(self.write_health(&mut health).await)?
         {
             report.warnings.push(format!(
-                "The result could not be stored in the repository, so SHOW SNAPSHOT and later backups do not know it: {error}"
+                "The result could not be stored in the repository, so SHOW SNAPSHOT and later backups do not reflect \
+                 it: {error}"
             ));
         }
         Ok(report)

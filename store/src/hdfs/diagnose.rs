@@ -81,8 +81,10 @@ pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u
 /// What is known when no DataNode may be asked for.
 fn with_kerberos(settings: &ClusterSettings) -> String {
     let protection = match settings.properties.get("dfs.data.transfer.protection") {
-        None => "set dfs.data.transfer.protection as the cluster's hdfs-site.xml has it".to_owned(),
-        Some(set) => format!("see that it runs, and that the cluster has dfs.data.transfer.protection = {set} too"),
+        None => "set dfs.data.transfer.protection to the value in the cluster's hdfs-site.xml".to_owned(),
+        Some(set) => {
+            format!("check that it is running, and that the cluster has dfs.data.transfer.protection = {set} too")
+        }
     };
     format!("a DataNode failed: {protection}; {HOSTNAME_ADVICE}")
 }
@@ -143,7 +145,7 @@ async fn describe(node: &DatanodeId, by_hostname: bool) -> (String, Option<Strin
              dfs.client.use.datanode.hostname = true",
             node.host_name
         ),
-        (false, true) => "; is it running, and does its name lead to it from here?".to_owned(),
+        (false, true) => "; is it running, and does its name resolve on this host?".to_owned(),
     };
     let said = format!("DataNode {used} ({}) cannot be reached: {cause}{advice}", node.host_name);
     (used, Some(said))

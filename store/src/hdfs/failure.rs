@@ -12,7 +12,7 @@ use std::io;
 /// What to do when DataNodes cannot be reached.
 pub(super) const HOSTNAME_ADVICE: &str = "when DataNodes announce addresses that cannot be reached from here, set \
                                dfs.client.use.datanode.hostname = true";
-const LOGIN_ADVICE: &str = "set kerberos_principal and kerberos_keytab, and see that the realm's KDC is in krb5.conf";
+const LOGIN_ADVICE: &str = "set kerberos_principal and kerberos_keytab, and check that the realm's KDC is in krb5.conf";
 
 /// `error`, met while `doing` something at `cluster`.
 pub(super) fn failed(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
@@ -89,10 +89,10 @@ fn connection(cluster: &ClusterSettings, error: &io::Error) -> (ErrorKind, Strin
     let advice = match error.kind() {
         _ if text.contains("lookup address") => match (&cluster.nameservice, cluster.url.ends_with(":8020")) {
             (None, true) => {
-                "; this is no known host: correct the location, or when it is a nameservice set dfs.nameservices, \
+                "; unknown host: correct the location, or when it is a nameservice set dfs.nameservices, \
                  dfs.ha.namenodes.* and dfs.namenode.rpc-address.*"
             }
-            _ => "; this is no known host: correct the location or the name service of this machine",
+            _ => "; unknown host: correct the location or this machine's DNS settings",
         },
         io::ErrorKind::ConnectionRefused => {
             "; nothing listens there: is this the RPC port of a running NameNode \
@@ -100,9 +100,9 @@ fn connection(cluster: &ClusterSettings, error: &io::Error) -> (ErrorKind, Strin
         }
         // The library keeps the refusal of a cluster that wants Kerberos to itself.
         io::ErrorKind::ConnectionAborted if cluster.kerberos.is_none() => {
-            "; it closed the connection: it is stopping, it wants Kerberos (set hadoop.security.authentication = kerberos, \
-             kerberos_principal and kerberos_keytab), or this is not the RPC port of a NameNode (that of fs.defaultFS, not \
-             the one of its web page)"
+            "; it closed the connection: it is stopping, it requires Kerberos (set hadoop.security.authentication = \
+             kerberos, kerberos_principal and kerberos_keytab), or this is not the RPC port of a NameNode (that of \
+             fs.defaultFS, not the one of its web page)"
         }
         io::ErrorKind::UnexpectedEof
         | io::ErrorKind::ConnectionAborted
@@ -124,7 +124,7 @@ fn refused(cluster: &ClusterSettings, class: &str, message: &str) -> (ErrorKind,
     let said = format!("{name} says {short}: {text}");
     if text.contains("SafeModeException") || short == "SafeModeException" || text.contains("Name node is in safe mode")
     {
-        let advice = "wait until its DataNodes have reported, or end it with hdfs dfsadmin -safemode leave";
+        let advice = "wait until its DataNodes have reported; hdfs dfsadmin -safemode get shows the state";
         return (ErrorKind::Unavailable, format!("{name} is in safe mode: {advice} ({text})"));
     }
     match short {
@@ -134,7 +134,7 @@ fn refused(cluster: &ClusterSettings, class: &str, message: &str) -> (ErrorKind,
         "ParentNotDirectoryException" => (ErrorKind::NotFound, said),
         "AccessControlException" if text.contains("SIMPLE authentication is not enabled") => {
             let advice = "set hadoop.security.authentication = kerberos, kerberos_principal and kerberos_keytab";
-            (ErrorKind::Denied, format!("{name} wants Kerberos: {advice} ({text})"))
+            (ErrorKind::Denied, format!("{name} requires Kerberos: {advice} ({text})"))
         }
         "AccessControlException" | "AuthorizationException" => {
             (ErrorKind::Denied, format!("{said}; act as another user (property username), or change owner or mode"))
@@ -193,7 +193,7 @@ fn login_advice(reason: &str, kerberos: Option<&Kerberos>) -> &'static str {
     let has_keytab = kerberos.is_some_and(|one| one.keytab.is_some() || one.keytab_content.is_some());
     let says = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
     if says(&["Clock skew", "Ticket not yet valid"]) {
-        "set the clocks of this host, the KDC and the cluster: Kerberos takes a difference of five minutes at most"
+        "set the clocks of this host, the KDC and the cluster: Kerberos allows a difference of five minutes at most"
     } else if says(&["Ticket expired", "credentials have expired"]) {
         "the ticket has expired: renew it with kinit, or set kerberos_principal and kerberos_keytab"
     } else if says(&["Decrypt integrity check failed", "Preauthentication failed"]) {
@@ -260,10 +260,10 @@ mod tests {
         let none = "File /x could only be written to 0 of the 1 minReplication nodes. There are 0 datanode(s) running";
         for (error, kind, says) in [
             (rpc("StandbyException", "Operation category READ"), Unavailable, "no NameNode of"),
-            (rpc("SafeModeException", "Cannot create"), Unavailable, "-safemode leave"),
+            (rpc("SafeModeException", "Cannot create"), Unavailable, "-safemode get"),
             (rpc("RetriableException", "org.apache.SafeModeException: x"), Unavailable, "safe mode"),
             (rpc("AccessControlException", "Permission denied: user=bob"), Denied, "property username"),
-            (rpc("AccessControlException", "SIMPLE authentication is not enabled."), Denied, "wants Kerberos"),
+            (rpc("AccessControlException", "SIMPLE authentication is not enabled."), Denied, "requires Kerberos"),
             (rpc("FileNotFoundException", "File does not exist"), NotFound, "h:1"),
             (rpc("ParentNotDirectoryException", "/a (is not a directory)"), NotFound, "/a"),
             (rpc("FSLimitException$PathComponentTooLongException", "too long"), Invalid, "too long"),
@@ -277,7 +277,7 @@ mod tests {
             (io(io::ErrorKind::ConnectionRefused, "refused"), Unavailable, "h:1: refused; nothing listens"),
             (io(io::ErrorKind::ConnectionAborted, "RPC listener"), Unavailable, "closed the connection"),
             (io(io::ErrorKind::TimedOut, "late"), Timeout, "late"),
-            (io(io::ErrorKind::Other, "failed to lookup address information"), Unavailable, "no known host"),
+            (io(io::ErrorKind::Other, "failed to lookup address information"), Unavailable, "unknown host"),
             (HdfsError::AlreadyExists("/x".to_owned()), AlreadyExists, "/x"),
             (HdfsError::ChecksumError, Corrupt, "checksum"),
             (HdfsError::UnsupportedFeature("y".to_owned()), NotSupported, "y"),

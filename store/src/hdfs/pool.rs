@@ -79,7 +79,7 @@ pub(super) async fn on_io<T: Send + 'static>(work: impl Future<Output = T> + Sen
 
 fn broke(error: &JoinError) -> Error {
     match error.is_panic() {
-        true => Error::bug("the HDFS client came upon something it does not know"),
+        true => Error::bug("the HDFS client failed unexpectedly"),
         false => Error::cancelled("the HDFS client stopped"),
     }
 }

@@ -279,7 +279,7 @@ impl Writing<'_> {
     fn stalled(&self, limit: Duration) -> Stopped {
         let (doing, name) = (self.doing, self.cluster.settings.name());
         let seconds = limit.as_secs();
-        let error = Error::timeout(format!("{doing}: DataNodes of {name} took nothing for {seconds} s"));
+        let error = Error::timeout(format!("{doing}: DataNodes of {name} accepted no data for {seconds} s"));
         Stopped { error, datanodes: true }
     }
 

@@ -46,7 +46,7 @@ impl Swept {
             tracing::info!(removed, location, "removed temporary files that were left behind");
         }
         if let Some(error) = &self.why {
-            tracing::warn!(passed, location, %error, "what puts left behind may not be removed by this user");
+            tracing::warn!(passed, location, %error, "this user may not remove leftover temporary files");
         }
     }
 }

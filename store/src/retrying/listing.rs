@@ -49,7 +49,7 @@ impl<T, F: Fn() -> BoxFuture<'static, Result<Entries<T>>>> Listing<T, F> {
                     return Err(error);
                 }
                 Err(error) => {
-                    tracing::warn!(given = self.given.len(), %error, "listing broke off, beginning it again");
+                    tracing::warn!(given = self.given.len(), %error, "listing interrupted; restarting");
                     retry::note(&error);
                     self.entries = (self.list)().await?;
                     self.moved = false;

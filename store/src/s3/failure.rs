@@ -62,7 +62,7 @@ impl Request {
 
     /// Neither did bytes of the request go nor did an answer come.
     pub(super) fn stalled(&self, limit: Duration) -> Failure {
-        self.silent(&format!("took nothing and answered nothing for {} s", limit.as_secs_f32()))
+        self.silent(&format!("neither accepted data nor answered for {} s", limit.as_secs_f32()))
     }
 
     fn silent(&self, what: &str) -> Failure {
@@ -129,11 +129,11 @@ impl Request {
         let advice = if what.starts_with("no credentials") {
             ""
         } else if self.bucket_in_host && lower.contains("lookup address") {
-            "; the name of the bucket was put before that of the host, as Amazon has it: a server that has no such names \
-             (MinIO, Ceph) wants use_path_style = true"
+            "; the request used a virtual-hosted bucket name (bucket.host): for a server without those, such as MinIO \
+             or Ceph, set use_path_style = true"
         } else if lower.contains("certificate") {
-            "; add its authority to the certificates of this host (package ca-certificates), or name the file in the variable \
-             SSL_CERT_FILE of this process; then restart the process, which loads certificates only once"
+            "; add its CA certificate to this host's trust store (package ca-certificates), or name the file in the \
+             variable SSL_CERT_FILE of this process; then restart the process, which loads certificates only once"
         } else if lower.contains("invalidcontenttype") || lower.contains("corrupt message") {
             "; it does not speak https: write s3.endpoint as http://host:port"
         } else if self.endpoint.starts_with("https://") {
@@ -167,8 +167,9 @@ impl Request {
         let bucket = &self.bucket;
         match (kind, code) {
             (_, "NoSuchBucket") => format!(
-                "; create the bucket '{bucket}' first, or correct the location; if it is there, the service takes a part of \
-                 the host's name for the bucket: give s3.endpoint as the name it knows itself by, or as its address"
+                "; create the bucket '{bucket}' first, or correct the location; if it exists, the service mistook \
+                 part of the host name for the bucket: set s3.endpoint to the service's configured host name or its \
+                 IP address"
             ),
             (_, "InvalidObjectState") => format!(
                 "; the object is archived: restore it with the provider's tools (aws s3api restore-object) and try again; \
@@ -176,7 +177,9 @@ impl Request {
             ),
             (ErrorKind::Denied, _) | (_, "RequestTimeTooSkewed") if told.clocks_differ() => {
                 let (seconds, side) = (told.ahead.abs(), if told.ahead > 0 { "ahead of" } else { "behind" });
-                format!("; the clock of this host is {seconds} s {side} that of the service: set it")
+                format!(
+                    "; the clock of this host is {seconds} s {side} that of the service: set it, for example with NTP"
+                )
             }
             (_, "RequestTimeTooSkewed") => "; set the clock of this host".to_owned(),
             (_, "AuthorizationHeaderMalformed" | "PermanentRedirect" | "IllegalLocationConstraintException")
@@ -257,7 +260,7 @@ fn without_credentials(chain: &str) -> (ErrorKind, &'static str) {
         false => (
             ErrorKind::Unavailable,
             "no credentials at the moment: s3.access_key and s3.secret_key are not given, and those of this host \
-             (environment, profile, container or instance role) cannot be had",
+             (environment, profile, container or instance role) cannot be obtained",
         ),
     }
 }

@@ -141,9 +141,7 @@ fn login(spec: &StorageSpec) -> Result<Option<Login>> {
     // StarRocks has two such flags, and scripts often set one to true and the other to false.
     for (name, value) in spec.properties.iter().filter(|(name, _)| names::DEFAULT_CHAIN.is_named(name)) {
         if boolean(name, value.trim())? == Some(true) && (find(spec, names::ACCESS_KEY)?.is_some() || token.is_some()) {
-            return Err(Error::invalid(format!(
-                "{name} = 'true' and s3.access_key say different things: leave one out"
-            )));
+            return Err(Error::invalid(format!("{name} = 'true' and s3.access_key contradict each other: remove one")));
         }
     }
     match (find(spec, names::ACCESS_KEY)?, find(spec, names::SECRET_KEY)?) {
@@ -211,8 +209,8 @@ fn bucket_and_prefix(location: &str) -> Result<(String, String)> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
     if bucket.len() > MAX_BUCKET_BYTES || !bucket.bytes().all(fits) {
         return Err(Error::invalid(format!(
-            "location '{location}': '{bucket}' is no name of a bucket: letters, digits, '-' and '.', at most 63; write \
-             s3://bucket/prefix, and the server as the property s3.endpoint"
+            "location '{location}': '{bucket}' is not a valid bucket name: letters, digits, '-' and '.', at most 63; \
+             write s3://bucket/prefix, and the server as the property s3.endpoint"
         )));
     }
     let segments: Vec<&str> = prefix.split('/').filter(|segment| !segment.is_empty()).collect();
@@ -352,8 +350,8 @@ mod tests {
             ("s3://b", keys[..2].to_vec(), ErrorKind::Invalid, "s3.secret_key"),
             ("s3://b", vec![keys[0], keys[2]], ErrorKind::Invalid, "s3.access_key"),
             ("s3://b", vec![keys[0], ("AWS_TOKEN", "t")], ErrorKind::Invalid, "s3.access_key"),
-            ("s3://host:9000/b", keys.to_vec(), ErrorKind::Invalid, "'host:9000' is no name of a bucket"),
-            ("s3://b c/d", keys.to_vec(), ErrorKind::Invalid, "'b c' is no name of a bucket"),
+            ("s3://host:9000/b", keys.to_vec(), ErrorKind::Invalid, "'host:9000' is not a valid bucket name"),
+            ("s3://b c/d", keys.to_vec(), ErrorKind::Invalid, "'b c' is not a valid bucket name"),
             ("s3://b", with("s3.checksums", "md5"), ErrorKind::Invalid, "auto, always or never"),
             ("s3://b", with("s3.server_side_encryption", "rot13"), ErrorKind::Invalid, "AES256"),
             ("s3://b", with("s3.kms_key_id", "k"), ErrorKind::Invalid, "s3.server_side_encryption"),

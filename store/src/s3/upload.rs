@@ -92,13 +92,13 @@ impl Upload {
     fn check_length(&self) -> Result<()> {
         let bytes = self.options.length_hint.unwrap_or(0);
         if bytes > LARGEST_OBJECT {
-            return Err(self.too_large(&format!("has {bytes} bytes, and S3 takes 5 TiB")));
+            return Err(self.too_large(&format!("has {bytes} bytes, and the S3 limit is 5 TiB")));
         }
         let Some(needed) = self.sizes.lacking() else { return Ok(()) };
         let (needed, there) = (needed.div_ceil(MIB), self.sizes.largest() as u64 / MIB);
         Err(self.too_large(&format!(
-            "has {bytes} bytes, which S3 takes in parts of {needed} MiB, and there is memory for parts of {there} MiB; back \
-             up through a broker with memory_budget_mib = {} or more",
+            "has {bytes} bytes, which needs upload parts of {needed} MiB, but there is only memory for parts of \
+             {there} MiB; back up through a broker with memory_budget_mib = {} or more",
             needed * PART_OF_BROKER
         )))
     }
@@ -386,7 +386,7 @@ impl Drop for Begun {
 
 async fn abort(inner: Arc<Inner>, key: String, id: String) {
     if let Err(error) = inner.abort(&key, &id).await {
-        tracing::warn!(%error, "parts of an upload stay behind until they are swept up a week later");
+        tracing::warn!(%error, "cannot abort a multipart upload; its parts are removed after a week");
     }
 }
 

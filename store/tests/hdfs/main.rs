@@ -206,7 +206,7 @@ async fn refusals_say_who_what_and_what_to_do() -> Result<()> {
     hdfs.tell("admin -safemode enter")?;
     let error = quota.put("b", from_bytes(""), ANY).await.unwrap_err();
     hdfs.tell("admin -safemode leave")?;
-    says(error, ErrorKind::Unavailable, &["safe mode", "-safemode leave"]);
+    says(error, ErrorKind::Unavailable, &["safe mode", "-safemode get"]);
     // An object is no folder, and stays when it is taken for one.
     let root = store(hdfs, "/quota", &[("username", "root")])?;
     root.put("object", from_bytes(""), ANY).await?;

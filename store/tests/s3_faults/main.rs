@@ -244,7 +244,7 @@ async fn an_upload_whose_body_fails_is_aborted() -> Result<()> {
 #[tokio::test]
 async fn a_bucket_that_has_no_host_name_is_told_from_a_wrong_endpoint() -> Result<()> {
     // Names below `invalid` never exist.
-    for (path_style, says) in [("false", "wants use_path_style = true"), ("true", "check s3.endpoint")] {
+    for (path_style, says) in [("false", "set use_path_style = true"), ("true", "check s3.endpoint")] {
         let (mut spec, _) = served(Vec::new(), &[("use_path_style", path_style)]).await?;
         spec.properties.insert("s3.endpoint".to_owned(), "http://storage.invalid:9".to_owned());
         let store = S3Store::open(&spec, &Budget::new(64 << 20))?;

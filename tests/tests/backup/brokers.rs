@@ -118,7 +118,7 @@ async fn a_broker_that_is_asked_to_stop_ends_what_it_does_for_a_job() -> Outcome
     let (stopped, job) = tokio::join!(stopping.stop(), sql.job_finished("SHOW BACKUP FROM d"));
     assert!(stopped?.success());
     let log = std::fs::read_to_string(&stopping.log)?;
-    assert!(!log.contains("requests still running are cut off"), "{}", stopping.log_tail());
+    assert!(!log.contains("aborting the requests that are still running"), "{}", stopping.log_tail());
     let bytes: u64 = job?.get("BytesDone").parse()?;
     let other = cluster.of("broker-").find(|node| node.name != stopping.name).context("another broker")?;
     let through_other = metric(other, "coffer_broker_received_bytes_total ").await?;
@@ -244,7 +244,7 @@ async fn without_a_broker_a_limit_holds_for_all_backends_and_can_be_changed_for_
     sql.run("BACKUP SNAPSHOT d.stuck TO r ON (t)").await?;
     eventually("the limit holds up the job", LIMIT, || async {
         let row = cluster.sql().query("SHOW BACKUP FROM d").await?.pop().context("a job")?;
-        anyhow::ensure!(row.get("TaskErrMsg").contains("nothing was moved"), "{row:?}");
+        anyhow::ensure!(row.get("TaskErrMsg").contains("no data was transferred"), "{row:?}");
         Ok(())
     })
     .await?;

@@ -270,7 +270,10 @@ async fn what_a_backup_waits_for_is_said_and_its_label_is_taken_meanwhile() -> O
     })
     .await?;
     let error = sql.error("BACKUP SNAPSHOT e.l TO r").await?;
-    assert!(error.message.contains("Snapshot with name 'l' already exist in repository r, or will: job "), "{error:?}");
+    assert!(
+        error.message.contains("Snapshot with name 'l' already exist in repository r, or soon will: job "),
+        "{error:?}"
+    );
     backend.start()?;
     let row = sql.job_finished("SHOW BACKUP FROM d").await?;
     assert_eq!((row.get("UnfinishedTasks"), row.get("TaskErrMsg")), ("", ""));

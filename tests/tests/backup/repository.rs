@@ -290,7 +290,7 @@ async fn what_is_wrong_with_a_location_is_said_in_one_sentence() -> Outcome {
             "must be host, host:port, http://host:port",
         ),
         ("S3", "s3://", s3.to_owned(), "bucket"),
-        ("S3", "s3://host:9000/b", s3.to_owned(), "'host:9000' is no name of a bucket"),
+        ("S3", "s3://host:9000/b", s3.to_owned(), "'host:9000' is not a valid bucket name"),
         ("S3", "s3://b/../c", s3.to_owned(), ".."),
         ("HDFS", "hdfs://nn:x/b", "\"username\" = \"u\"".to_owned(), "malformed port 'x'"),
         ("HDFS", "hdfs://127.0.0.1:1/b", "\"dfs_replication\" = \"1\"".to_owned(), "'dfs_replication' is unknown"),

@@ -114,7 +114,7 @@ async fn what_a_restore_replaced_can_be_brought_back() -> Outcome {
     assert!(named.message.contains("has no partitions"), "{}", named.message);
     // A partition that is there has to make room.
     let taken = sql.error("RECOVER PARTITION p1 FROM d.a").await?;
-    assert!(taken.code == 1517 && taken.message.contains("DROP PARTITION p1 FORCE"), "{}", taken.message);
+    assert!(taken.code == 1517 && taken.message.contains("DROP PARTITION p1, then RECOVER"), "{}", taken.message);
     sql.run("ALTER TABLE d.a DROP PARTITION p1 FORCE").await?;
     sql.run("RECOVER PARTITION p1 FROM d.a").await?;
     assert_eq!(keys(&mut sql, "d.a").await?, "1 2 3 11 12");

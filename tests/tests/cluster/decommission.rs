@@ -211,7 +211,7 @@ async fn an_open_load_is_waited_for_and_a_drain_is_called_off() -> Outcome {
     ensure!(error.message.contains("backend does not exists[nowhere:9050]"), "{error:?}");
     let all: Vec<String> = cluster.of("be-").map(|node| format!("\"{}\"", node.grpc)).collect();
     let error = sql.error(&format!("ALTER SYSTEM DECOMMISSION BACKEND {}", all.join(", "))).await?;
-    ensure!(error.message.contains("no living backend would be left"), "{error:?}");
+    ensure!(error.message.contains("no live backend would be left"), "{error:?}");
     sql.run("DROP TABLE d.three FORCE").await?;
     let before = shown(&cluster, "be-1").await?.context("it is listed")?;
     let binned = unclaimed(&cluster, "be-1", before.get("BackendId")).await?;
@@ -291,7 +291,7 @@ async fn a_table_gets_more_replicas_while_loads_go_on() -> Outcome {
     load(&cluster, "t", loads).await?;
     compare(&cluster, "d.t", loads + 1).await?;
     let error = sql.error("ALTER TABLE d.t MODIFY PARTITION (*) SET (\"replication_num\" = \"2\")").await?;
-    ensure!(error.message.contains("taking replicas away is not supported"), "{error:?}");
+    ensure!(error.message.contains("reducing the replica count is not supported"), "{error:?}");
     // One backend alone has all of it.
     let before = fingerprint(&mut sql, "d.t").await?;
     cluster.node("be-1").kill();

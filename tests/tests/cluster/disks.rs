@@ -79,7 +79,7 @@ async fn a_disk_that_turns_read_only_costs_only_its_replicas() -> Outcome {
     compare(&cluster, "d.t", 1).await?;
     load(&cluster, "t", 1).await?;
     until_well(&cluster, &id, Some(&two.0)).await?;
-    ensure!(cluster.node("be-1").log_tail().contains("its replicas are set aside"), "the log says so");
+    ensure!(cluster.node("be-1").log_tail().contains("its replicas are offline"), "the log says so");
     // What was repaired holds all of it by itself.
     cluster.node("be-2").kill();
     eventually("the other backend answers alone", LIMIT, || compare(&cluster, "d.t", 2)).await?;

@@ -80,8 +80,12 @@ async fn world(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<String> {
 
 /// Blocks of the example section: the fence's words, and what is inside.
 fn blocks(text: &str) -> Vec<(String, String)> {
-    let section = text.split_once("\n## Example\n").map_or("", |(_, section)| section);
-    let parts: Vec<&str> = section.split("```").collect();
+    fenced(text.split_once("\n## Example\n").map_or("", |(_, section)| section))
+}
+
+/// The language and body of every code block.
+fn fenced(text: &str) -> Vec<(String, String)> {
+    let parts: Vec<&str> = text.split("```").collect();
     let blocks = parts.chunks(2).filter_map(|pair| pair.get(1)?.split_once('\n'));
     blocks.map(|(fence, body)| (fence.trim().to_owned(), body.to_owned())).collect()
 }
@@ -166,6 +170,49 @@ async fn every_example_of_the_reference_works() -> Outcome {
     assert!(faults.is_empty(), "\n{}", faults.join("\n"));
     assert!(count > 70, "{count}");
     Ok(())
+}
+
+/// The task pages run from top to bottom, and each builds on the previous one.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_of_the_task_pages_work() -> Outcome {
+    let cluster = Cluster::builder().start().await?;
+    let mut root = cluster.sql();
+    let timestamp = world(&cluster, &mut root).await?;
+    let mut count = 0;
+    for page in ["backup-and-restore.md", "incremental-backups.md", "verification.md"] {
+        // The schedule must not fire during the test, and the AS OF time must be after the backups.
+        let text = std::fs::read_to_string(docs().join(page))?;
+        let text = text.replace("0 * * * *", "0 0 29 2 *").replace("2026-11-22 16:30:00", "2100-01-01 00:00:00");
+        for (fence, body) in fenced(&text) {
+            if !fence.starts_with("sql") || fence == "sql parse" {
+                continue;
+            }
+            let lines: Vec<&str> = body.lines().filter_map(|line| line.split(" -- ").next()).collect();
+            let script = lines.join("\n");
+            for statement in script.split(';').map(str::trim).filter(|statement| !statement.is_empty()) {
+                run(&cluster, &mut root, (&fence, statement), &timestamp).await.context(page)?;
+                wait_for_other_jobs(&cluster).await.with_context(|| format!("{page}: {statement}"))?;
+                count += 1;
+            }
+        }
+    }
+    assert!(count > 30, "{count}");
+    Ok(())
+}
+
+/// Waits for the jobs that `run` does not follow: restores into copies of `shop`, and scheduled backups.
+async fn wait_for_other_jobs(cluster: &Cluster) -> Outcome {
+    let mut root = cluster.sql();
+    for database in root.query("SHOW DATABASES LIKE 'shop_%'").await? {
+        root.job_finished(&format!("SHOW RESTORE FROM {}", database.get("Database"))).await?;
+    }
+    eventually("every schedule is idle", READY_LIMIT, || async {
+        for row in cluster.sql().query("SHOW BACKUP SCHEDULES").await? {
+            anyhow::ensure!(row.get("Activity") == "IDLE" && row.get("LastError") == "NULL", "{row:?}");
+        }
+        Ok(())
+    })
+    .await
 }
 
 /// With address, bucket and keys of the server that `tests/run` starts.
@@ -275,7 +322,7 @@ async fn the_list_of_metrics_is_the_list_of_metrics() -> Outcome {
     Ok(())
 }
 
-/// Prometheus with configuration and alarms of the page, where only names and the place of the token are others.
+/// Prometheus with the shipped alert rules and the configuration of the page, except for addresses and paths.
 #[tokio::test(flavor = "multi_thread")]
 async fn prometheus_reaches_all_three_processes_with_the_token() -> Outcome {
     let test = "docs::prometheus_reaches_all_three_processes_with_the_token";
@@ -297,8 +344,7 @@ async fn prometheus_reaches_all_three_processes_with_the_token() -> Outcome {
     std::fs::write(&token, made.stdout)?;
     let page = std::fs::read_to_string(docs().join("metrics.md"))?;
     let yaml = |at: usize| page.split("```yaml\n").nth(at).and_then(|rest| rest.split("```").next()).context("yaml");
-    let (mut text, alarms) = (yaml(1)?.to_owned(), dir.path().join("alarms.yml"));
-    std::fs::write(&alarms, yaml(2)?)?;
+    let (mut text, alarms) = (yaml(1)?.to_owned(), docs().join("../deploy/monitoring/alerts.yml"));
     let names = [("fe1:8030", "fe-1"), ("be1:8040", "be-1"), ("broker1:8001", "broker-1")];
     let token = token.display().to_string();
     let changes = names.map(|(said, name)| (said, cluster.node(name).http.as_str()));

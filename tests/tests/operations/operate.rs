@@ -266,7 +266,7 @@ async fn options_of_the_leader_are_set_at_any_frontend() -> Outcome {
     let shown = leading.query("ADMIN SHOW FRONTEND CONFIG LIKE 'log.level'").await?;
     assert!(shown[0].get("Value") != "debug" && shown[0].get("MasterOnly") == "false", "{shown:?}");
     let mixed = following.error("ADMIN SET FRONTEND CONFIG ('log.level' = 'info', 'job_timeout_s' = '9')").await?;
-    assert!(mixed.message.contains("a statement of its own"), "{}", mixed.message);
+    assert!(mixed.message.contains("a separate statement"), "{}", mixed.message);
 
     // Old test suites set this before they begin.
     following.run("ADMIN SET FRONTEND CONFIG ('ignore_backup_not_support_table_type' = 'true')").await?;

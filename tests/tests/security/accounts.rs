@@ -97,7 +97,7 @@ async fn hosts_passwords_and_connections() -> Outcome {
     root.run("CREATE USER 'far'@'10.99.%' IDENTIFIED BY 'x'").await?;
     root.run("CREATE USER 'named'@'etl.example.org'").await?;
     let warning = root.query("SHOW WARNINGS").await?.pop().context("no warning")?;
-    assert!(warning.get("Message").contains("names of machines are not looked up"), "{warning:?}");
+    assert!(warning.get("Message").contains("host names are not resolved"), "{warning:?}");
     root.run("CREATE USER 'near'@'127.0.0.1' IDENTIFIED BY 'near'").await?;
     root.run("CREATE USER 'near'@'%' IDENTIFIED BY 'any'").await?;
     assert_eq!(code(&mut cluster.sql().as_user("far", "x"), "SELECT 1").await?, 1045);

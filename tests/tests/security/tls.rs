@@ -224,7 +224,7 @@ async fn pages(cluster: &Cluster, ours: &Path, theirs: &Path) -> Outcome {
         assert!(!good && said.contains("certificate"), "{}: {said}", node.name);
         assert!(!run("curl", &["-sS", "-f", &plain]).await?.context("curl")?.0, "{} speaks HTTP", node.name);
         let (_, said) = run("curl", &["-sS", &plain]).await?.context("curl")?;
-        assert!(said.contains("speaks HTTPS alone"), "{}: {said}", node.name);
+        assert!(said.contains("accepts only HTTPS"), "{}: {said}", node.name);
     }
     Ok(())
 }

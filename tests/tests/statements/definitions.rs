@@ -238,7 +238,7 @@ async fn views_follow_a_renamed_database_come_back_and_say_what_they_miss() -> O
     sql.job_finished("SHOW BACKUP FROM f").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     for (what, told) in [
-        ("f.s FROM r ON (t AS t2, v AS v2)", "view 'v2' reads 't' as it is here, not 't2'"),
+        ("f.s FROM r ON (t AS t2, v AS v2)", "view 'v2' reads the existing 't', not its restored copy 't2'"),
         ("d.s FROM r ON (v)", "view 'v' reads 't', which does not exist and is not restored"),
         ("d.s FROM r", ""),
     ] {
@@ -331,7 +331,7 @@ async fn dynamic_partitions_have_buckets_and_replicas_of_their_own_and_bounds() 
 
     sql.run(&create("t", &[("buckets", "3"), ("replication_num", "2"), ("hot_partition_num", "1")])).await?;
     let told = column(&mut sql, "SHOW WARNINGS", "Message").await?;
-    assert!(told.contains("without effect here: properties dynamic_partition.hot_partition_num"), "{told}");
+    assert!(told.contains("without effect in Coffer: properties dynamic_partition.hot_partition_num"), "{told}");
     sql.run("ADMIN SET FRONTEND CONFIG (\"max_dynamic_partition_num\" = \"3\")").await?;
     let far = sql.error("ALTER TABLE t SET (\"dynamic_partition.end\" = \"3\")").await?;
     assert!(far.message.contains("Too many dynamic partitions: 4. Limit: 3"), "{}", far.message);

@@ -140,7 +140,10 @@ async fn what_scripts_send_around_backups_is_understood() -> Outcome {
     // Other words for the same.
     let into = format!("RESTORE SNAPSHOT first FROM r DATABASE d AS e PROPERTIES (\"backup_timestamp\" = \"{first}\")");
     assert!(
-        sql.error(&into.replace("DATABASE d", "DATABASE x")).await?.message.contains("is of database 'd', not of 'x'")
+        sql.error(&into.replace("DATABASE d", "DATABASE x"))
+            .await?
+            .message
+            .contains("is a backup of database 'd', not of 'x'")
     );
     sql.run(&into).await?;
     sql.job_finished("SHOW RESTORE FROM e").await?;

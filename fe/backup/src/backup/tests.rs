@@ -230,7 +230,7 @@ fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
     world.run();
     assert_eq!(world.seen, STATES);
     let warnings = &job(&world).warnings;
-    assert!(warnings.len() == 1 && warnings[0].contains("could store nothing"), "{warnings:?}");
+    assert!(warnings.len() == 1 && warnings[0].contains("could not write to the repository"), "{warnings:?}");
     let last = world.begun.iter().rfind(|task| matches!(task.key, Key::Upload(_))).unwrap();
     assert!(last.backend != Some(backend) && last.tablets.iter().all(|(tablet, _)| tablets.contains(tablet)));
 }

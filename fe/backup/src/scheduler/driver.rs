@@ -59,7 +59,7 @@ pub(crate) async fn supervise(runner: Runner, shutdown: Shutdown) {
             for job in due {
                 // What is refused now is tried when something happens or time is up again.
                 if let Err(error) = runner.meta.propose(Command::Sweep { job }).await {
-                    tracing::warn!(job = job.0, %error, "could not clean up again after a cancelled backup");
+                    tracing::warn!(job = job.0, %error, "the repeated cleanup of a cancelled backup failed");
                     next_sweep = Some(now_ms() + SWEEP_RETRY_MS);
                 }
             }
@@ -347,7 +347,7 @@ impl Driver {
     /// record as it was is the end of the job.
     async fn refused(&mut self, error: &Error, seen: Stamp) {
         let moved_on = self.runner.meta.view(|state| stamp(state, self.job)) != Some(seen);
-        tracing::warn!(job = self.job.0, %error, moved_on, "a step of a job was not taken");
+        tracing::warn!(job = self.job.0, %error, moved_on, "cannot record a job's state change");
         if moved_on {
             return;
         }
@@ -394,7 +394,7 @@ fn note(job: JobId, command: &Command) {
         Command::CancelJob { error, .. } => {
             tracing::warn!(job = job.0, kind = %error.kind, error = %error.message, "a job fails");
         }
-        Command::JobCleaned { .. } => tracing::info!(job = job.0, "nothing is left of a job but its record"),
+        Command::JobCleaned { .. } => tracing::info!(job = job.0, "job cleanup finished"),
         other => tracing::debug!(job = job.0, ?other, "a job records progress"),
     }
 }

@@ -246,7 +246,7 @@ impl Runner {
             self.backends.run(backend, task.key.name_of(job), work)
         });
         for error in join_all(calls).await.into_iter().filter_map(Result::err) {
-            tracing::debug!(job = job.0, %error, "links of an uploaded part stay for now");
+            tracing::debug!(job = job.0, %error, "cannot release the hard links of an uploaded part yet");
         }
         Ok(Fact::Done)
     }

@@ -253,7 +253,7 @@ impl Link {
             let ready = !greeted || self.hub.tasks.has_next(self.id);
             tokio::select! {
                 message = timeout_at(deadline, next(&mut up, &peer)) => {
-                    let quiet = |_| Error::unavailable(format!("{peer}: nothing heard for {} ms", silence.as_millis()));
+                    let quiet = |_| Error::unavailable(format!("{peer}: no heartbeat for {} ms", silence.as_millis()));
                     self.take(message.map_err(quiet)??);
                     deadline = Instant::now() + silence;
                 }

@@ -109,7 +109,7 @@ async fn drop_tablets(backends: &Backends, backend: BackendId, id: String, table
     let work = Work::Drop(v1::DropTablets { tablet_ids: tablets.iter().map(|tablet| tablet.0).collect() });
     match within(backends.run(backend, id, work)).await {
         Ok(_) => {
-            tracing::info!(%backend, tablets = tablets.len(), "dropped tablets that nobody needs");
+            tracing::info!(%backend, tablets = tablets.len(), "dropped unreferenced tablets");
             backends.hub.registry.forget_tablets(backend, &tablets);
         }
         Err(error) => tracing::warn!(%backend, %error, "could not drop tablets; the next report tries again"),
@@ -136,7 +136,7 @@ async fn sweep_after(meta: &Meta, job: JobId) {
     if meta.view(|state| state.backups.get(&job).is_some_and(is_cancelled))
         && let Err(error) = meta.propose(Command::Sweep { job }).await
     {
-        tracing::warn!(job = job.0, %error, "could not clean up again after a cancelled backup");
+        tracing::warn!(job = job.0, %error, "the repeated cleanup of a cancelled backup failed");
     }
 }
 
@@ -144,7 +144,7 @@ async fn release_one(meta: &Meta, backends: &Backends, backend: BackendId, job: 
     let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
     match within(backends.run(backend, format!("release/{job}/{}", backends.unique()), work)).await {
         Ok(_) => {
-            tracing::info!(%backend, job = job.0, "released a job that is over");
+            tracing::info!(%backend, job = job.0, "released the files of an ended job");
             sweep_after(meta, job).await;
         }
         // It says so again when it registers the next time.

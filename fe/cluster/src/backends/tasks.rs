@@ -130,7 +130,8 @@ impl Tasks {
         let inner = &mut *inner;
         let Some(queue) = inner.queues.get_mut(&backend) else {
             return Err(Error::unavailable(format!(
-                "backend {backend} takes no task: it is not part of the cluster, or this frontend does not lead"
+                "backend {backend} cannot be given a task: it is not part of the cluster, or this frontend does not \
+                 lead"
             )));
         };
         let pending = queue.pending.entry(id.clone()).or_insert_with(|| {

@@ -53,7 +53,7 @@ fn create_user(state: &mut State, name: &AccountName, digests: Digests, roles: &
 fn drop_user(state: &mut State, name: &AccountName) -> Result<Outcome> {
     user(state, name, "DROP USER")?;
     if name.is_root() {
-        return Err(account_failed(ErrorKind::Denied, "DROP USER", &name.to_string(), "this user is always there"));
+        return Err(account_failed(ErrorKind::Denied, "DROP USER", &name.to_string(), "this user is built in"));
     }
     state.users.remove(&name.key());
     Ok(Outcome::Done)
@@ -185,7 +185,7 @@ mod tests {
         sample.refuses(&password("bob"), ErrorKind::NotFound, "does not exist");
         let drop = |key| Command::Account(AccountChange::DropUser { name: name(key) });
         sample.refuses(&drop("bob"), ErrorKind::NotFound, "DROP USER failed for 'bob'@'%'");
-        sample.refuses(&drop("root"), ErrorKind::Denied, "always there");
+        sample.refuses(&drop("root"), ErrorKind::Denied, "built in");
         sample.ok(&drop("eve"));
         sample.ok(&drop("admin"));
         let gone = Who { user: "eve".to_owned(), ..Who::default() };

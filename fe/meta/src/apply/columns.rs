@@ -18,10 +18,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
     free_of_restore(state, known)?;
     let before = &known.schema;
     if before.past.seen() != change.seen {
-        return Err(Error::conflict(format!(
-            "table '{}' was changed by somebody else meanwhile; try again",
-            known.name
-        )));
+        return Err(Error::conflict(format!("table '{}' was changed concurrently; try again", known.name)));
     }
     // Its conditions name key columns, and it came behind the look of whoever renames one.
     let keys = |schema: &Schema| {
@@ -29,7 +26,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
     };
     if state.rules >= feature_version::WHOLE_BIN && known.had_deletes && keys(before) != keys(&change.schema) {
         return Err(Error::conflict(format!(
-            "rows of table '{}' were deleted meanwhile by a key column, which cannot be renamed then",
+            "cannot rename the key column: a concurrent DELETE on table '{}' uses it",
             known.name
         )));
     }
@@ -57,8 +54,8 @@ fn free_of_backup(state: &State, table: &Table) -> Result<()> {
     let mut running = state.backups.values().filter(|job| !job.state.is_over() && !job.metadata_only);
     match running.find(|job| job.tables.iter().any(|pinned| pinned.id == table.id)) {
         Some(job) => Err(Error::conflict(format!(
-            "table '{}' is being backed up by job {} with label {}: its columns can be dropped when that is over; wait for it \
-             or cancel it",
+            "table '{}' is being backed up by job {} with label {}: its columns cannot be dropped until the job ends; \
+             wait for it or cancel it",
             table.name, job.id, job.label
         ))),
         None => Ok(()),
@@ -120,13 +117,13 @@ mod tests {
         sample.ok(&add);
         let past = &sample.table().schema.past;
         assert_eq!((past.changes, past.changed_ms, sample.table().properties["a"].as_str()), (1, 50, "1"));
-        sample.refuses(&add, ErrorKind::Conflict, "changed by somebody else");
+        sample.refuses(&add, ErrorKind::Conflict, "changed concurrently");
         // A DELETE that came first keeps the names of keys.
         let rename = changing(&sample, 60, |schema| schema.rename_column(0, "renamed"));
         let (db, table) = (sample.db, sample.table);
         let known = sample.state.databases.get_mut(&db).and_then(|db| db.tables.get_mut(&table)).unwrap();
         known.had_deletes = true;
-        sample.refuses(&rename, ErrorKind::Conflict, "were deleted meanwhile by a key column");
+        sample.refuses(&rename, ErrorKind::Conflict, "a concurrent DELETE");
         // Properties alone change no file's columns; the time always goes on.
         let same = changing(&sample, 10, |_| ());
         sample.ok(&same);
@@ -139,7 +136,7 @@ mod tests {
         let job = JobId(sample.create(&Command::CreateBackup(sample.new_backup())));
         let last = sample.table().schema.columns.len() - 1;
         let drop = changing(&sample, 50, |schema| schema.drop_column(last));
-        sample.refuses(&drop, ErrorKind::Conflict, "can be dropped when that is over");
+        sample.refuses(&drop, ErrorKind::Conflict, "cannot be dropped until the job ends");
         let add = changing(&sample, 50, |schema| schema.add_column(Column::new("n", ColumnType::Int), last, None));
         sample.ok(&add);
         assert_ne!(sample.state.backups[&job].tables[0].schema, sample.table().schema);

@@ -248,7 +248,7 @@ mod tests {
         };
         let p1 = sample.partition("p1");
         sample.refuses(&raise(vec![PartitionId(7)], 3), ErrorKind::NotFound, "7");
-        sample.refuses(&raise(vec![p1], 1), ErrorKind::NotSupported, "taking replicas away");
+        sample.refuses(&raise(vec![p1], 1), ErrorKind::NotSupported, "reducing the replica count");
         sample.ok(&raise(vec![p1], 3));
         let transaction = sample.begin("l");
         swap_all(&mut sample, more.clone(), false);

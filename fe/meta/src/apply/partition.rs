@@ -164,7 +164,7 @@ pub(super) fn set_replicas(
         let most = found.tablets.iter().map(|tablet| tablet.replicas.len()).max().unwrap_or(0);
         if most > replicas as usize {
             return Err(Error::not_supported(format!(
-                "partition '{}' of table '{}' has {most} replicas, and taking replicas away is not supported",
+                "partition '{}' of table '{}' has {most} replicas, and reducing the replica count is not supported",
                 found.name, known.name
             )));
         }
@@ -193,7 +193,8 @@ pub(super) fn rename_database(state: &mut State, db: DbId, name: &str, views: Op
         let brings_views = |job: &&RestoreJob| !job.state.is_over() && !job.views.is_empty();
         if let Some(job) = state.restores.values().find(brings_views) {
             return Err(Error::conflict(format!(
-                "restore job {} with label {} brings views, which may name database '{}': wait for it or cancel it",
+                "restore job {} with label {} is restoring views that may refer to database '{}': wait for it or \
+                 cancel it",
                 job.id, job.label, known.name
             )));
         }

@@ -107,8 +107,8 @@ fn exchange(
     free_of_restore(state, known)?;
     if name.is_some() {
         return Err(Error::invalid(format!(
-            "table '{0}' has no partitions, so what comes back has no name of its own: RECOVER PARTITION without AS exchanges \
-             it for what the table has now",
+            "table '{0}' has no partitions, so AS cannot be used: RECOVER PARTITION without AS swaps the recovered \
+             data with the table's current data",
             known.name
         )));
     }

@@ -249,8 +249,8 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
 /// The leader has waited for its loads, see `job::restore`.
 fn comes_back_behind(gone: &Dropped) -> String {
     format!(
-        "{} '{}', which the restore replaced or dropped, is in the recycle bin with a load that too few of its replicas have \
-         published; should RECOVER bring it back, that load becomes visible when they have",
+        "{} '{}', which the restore replaced or dropped, is in the recycle bin with a load that too few of its \
+         replicas have published; after a RECOVER, that load becomes visible once they have",
         gone.kind().to_ascii_lowercase(),
         gone.name()
     )

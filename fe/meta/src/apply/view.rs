@@ -48,7 +48,7 @@ pub(super) fn check_texts(state: &State, new: &NewTexts) -> Result<()> {
     let later = known.keys().next_back().is_some_and(|last| last.0 > new.newest);
     let other = |text: &NewText| known.get(&text.view).is_none_or(|view| view.query != text.before);
     if later || new.texts.iter().any(other) {
-        return Err(Error::conflict("views were changed by somebody else meanwhile; try again"));
+        return Err(Error::conflict("views were changed concurrently; try again"));
     }
     Ok(())
 }
@@ -135,10 +135,10 @@ mod tests {
             let views = Some(NewTexts { newest, texts: [live, dropped, within].map(text).to_vec() });
             Command::Define(Definition::RenameDatabase { db, name: name.to_owned(), views })
         };
-        sample.refuses(&rename(live, "x"), ErrorKind::Conflict, "meanwhile");
+        sample.refuses(&rename(live, "x"), ErrorKind::Conflict, "concurrently");
         sample.ok(&rename(within, "x"));
         let texts: Vec<&str> = sample.state.views().map(|(_, view)| view.query.as_str()).collect();
         assert_eq!(texts, ["new"; 3]);
-        sample.refuses(&rename(within, "y"), ErrorKind::Conflict, "meanwhile");
+        sample.refuses(&rename(within, "y"), ErrorKind::Conflict, "concurrently");
     }
 }

@@ -54,8 +54,9 @@ impl Place {
 
 fn damaged(path: &Path, offset: u64, why: &str) -> Error {
     Error::corrupt(format!(
-        "metadata log {} is damaged at byte {offset}: {why}; restore the file, or make this frontend anew: ALTER SYSTEM \
-         DROP FOLLOWER and ADD FOLLOWER at another one, empty this metadata directory, start with --helper",
+        "metadata log {} is damaged at byte {offset}: {why}; restore the file, or, if the other frontends have a \
+         quorum, replace this one: run ALTER SYSTEM DROP FOLLOWER and ADD FOLLOWER there, move this metadata \
+         directory aside, and start with --helper",
         path.display()
     ))
 }
@@ -164,7 +165,8 @@ fn check_number(path: &Path, head: Head, before: Option<&Files>) -> Result<()> {
 }
 
 fn cut_tail(file: &File, path: &Path, (end, length): (u64, usize)) -> Result<()> {
-    tracing::warn!(path = %path.display(), from = end, bytes = length as u64 - end, "torn tail of the metadata log cut");
+    tracing::warn!(path = %path.display(), from = end, bytes = length as u64 - end, "truncated an incomplete write \
+         at the end of the metadata log");
     let cut = file.set_len(end).and_then(|()| file.sync_all());
     cut.context(|| format!("cut metadata log {}", path.display()))
 }

@@ -216,12 +216,15 @@ pub(crate) fn scan(bytes: &[u8], head: Head, last: bool) -> std::result::Result<
         }
         let empty = rest.iter().all(|byte| *byte == 0);
         if !empty && proven_durable(rest, head.salt, scanned.next) {
-            return Err(Damage { offset: at as u64, why: "what is there was durable and does not match its checksum" });
+            return Err(Damage {
+                offset: at as u64,
+                why: "a record that was already synced does not match its checksum",
+            });
         }
         // The last batch of an older file may lack its acknowledgement: a crash came between the two, the next start found
         // the batch whole, and began another file. That nothing is missing here is what the name of that file tells.
         if !(last || empty) {
-            return Err(Damage { offset: at as u64, why: "it ends there, and a later file goes on" });
+            return Err(Damage { offset: at as u64, why: "it is truncated, although a later log file exists" });
         }
         scanned.torn = !empty;
         return Ok(scanned);

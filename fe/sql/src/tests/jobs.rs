@@ -150,7 +150,7 @@ fn restores() {
         ("restore snapshot l from repo on (a as `x y`)", "Incorrect table name 'x y'"),
         ("restore snapshot l from repo on (a, a)", "Duplicated table: a"),
         ("restore snapshot `l.x` from repo", "Label format error"),
-        ("restore snapshot d.l from repo database e", "the database is named twice: 'e' behind DATABASE and 'd'"),
+        ("restore snapshot d.l from repo database e", "the database is named twice: 'e' after DATABASE and 'd'"),
         ("backup database e snapshot d.l to repo", "the database is named twice"),
     ]);
     syntax(&[

@@ -31,8 +31,8 @@ pub(super) async fn seen(context: &Context, db: DbId, chosen: &Chosen) -> Vec<St
     let late = context.meta.view(|state| unseen(state, db, &awaited));
     let warning = |table| {
         format!(
-            "table '{table}': loads that are committed, but not visible yet, are not in this backup; SHOW BACKENDS tells which \
-             backend they may wait for"
+            "table '{table}': loads that are committed, but not visible yet, are not in this backup; check SHOW \
+             BACKENDS for a backend that is down"
         )
     };
     late.into_iter().map(warning).collect()

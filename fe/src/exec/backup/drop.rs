@@ -47,7 +47,7 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     };
     let late = |_| {
         let limit = REMOVE_WITHIN.as_secs();
-        Error::timeout(format!("snapshot '{label}' is not wholly removed after {limit} s; run the statement again"))
+        Error::timeout(format!("snapshot '{label}' is not completely removed after {limit} s; run the statement again"))
     };
     let left = tokio::time::timeout(REMOVE_WITHIN, removing).await.map_err(late)??;
     let kept = chosen.meant.iter().filter(|id| left.iter().any(|entry| entry.timestamp == id.timestamp()));

@@ -75,8 +75,8 @@ pub(in crate::exec) async fn prepare(
         }
         if let Some(job) = taking(state, &repository, label) {
             return Err(Error::already_exists(format!(
-                "Snapshot with name '{label}' already exist in repository {}, or will: job {} backs up database '{}' under \
-                 it; wait for it, or take another label",
+                "Snapshot with name '{label}' already exist in repository {}, or soon will: job {} is backing up \
+                 database '{}' with that label; choose another label",
                 repository.name, job.id, job.db_name
             )));
         }

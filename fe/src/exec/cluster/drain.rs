@@ -23,7 +23,7 @@ pub(in crate::exec) fn in_the_way(
     let staying = state.backends.values().filter(|backend| !backend.decommissioned && !named.contains(&backend.id));
     let living = staying.filter(|backend| alive(backend.id)).count();
     if living == 0 {
-        return Some("no living backend would be left; add another one first".to_owned());
+        return Some("no live backend would be left; add another one first".to_owned());
     }
     let wanted = |lot: &Lot<'_>| {
         let here = lot.partition.tablets.iter().filter(|tablet| tablet.replicas.iter().any(|id| named.contains(id)));
@@ -32,19 +32,21 @@ pub(in crate::exec) fn in_the_way(
     let lot = state.lots().find(|lot| wanted(lot) > living)?;
     let (name, cure) = name_of(state, &lot);
     Some(format!(
-        "{name} has {} replicas per tablet, and {living} other living backends would be left; add one first, or {cure}",
+        "{name} has {} replicas per tablet, and {living} other live backends would be left; add one first{cure}",
         wanted(&lot)
     ))
 }
 
-/// What it is, and how to be rid of it.
+/// What it is, and the rest of the advice.
 fn name_of(state: &State, lot: &Lot<'_>) -> (String, &'static str) {
     let table = lot.db.and_then(|db| state.table_by_id(db, lot.table));
     match table {
-        Some((database, table)) => (format!("table '{}.{}'", database.name, table.name), "drop the table"),
+        Some((database, table)) => {
+            (format!("table '{}.{}'", database.name, table.name), " with ALTER SYSTEM ADD BACKEND")
+        }
         None => (
             format!("partition '{}' in the recycle bin", lot.partition.name),
-            "be rid of it with DROP CATALOG RECYCLE BIN (SHOW CATALOG RECYCLE BIN has its id)",
+            ", or wait until it expires (see SHOW CATALOG RECYCLE BIN)",
         ),
     }
 }
@@ -63,9 +65,9 @@ mod tests {
             decommission(state, named.to_vec(), alive).err().map(|error| error.message().to_owned()).unwrap_or_default()
         };
         let found = text(&state, &[first], |_| true);
-        assert!(found.contains("table 'db.t' has 2 replicas per tablet, and 1 other living backends"), "{found}");
-        assert!(text(&state, &[first, second], |_| true).contains("no living backend would be left"));
-        assert!(text(&state, &[first], |id| id == BackendId(10_001)).contains("no living backend would be left"));
+        assert!(found.contains("table 'db.t' has 2 replicas per tablet, and 1 other live backends"), "{found}");
+        assert!(text(&state, &[first, second], |_| true).contains("no live backend would be left"));
+        assert!(text(&state, &[first], |id| id == BackendId(10_001)).contains("no live backend would be left"));
         let addresses = vec![("b3".to_owned(), 9050)];
         apply(&mut state, &Command::AddBackends { addresses, now_ms: 1 });
         let command = decommission(&state, vec![first], |_| true).unwrap();
@@ -74,7 +76,7 @@ mod tests {
         );
         apply(&mut state, &command);
         let found = text(&state, &[second], |_| true);
-        assert!(found.contains("and 1 other living backends"), "one that leaves does not count: {found}");
+        assert!(found.contains("and 1 other live backends"), "one that leaves does not count: {found}");
     }
 
     #[test]

@@ -88,7 +88,7 @@ impl Altered<'_> {
         let value = column.default_at(self.now_us);
         if value.is_none() && !column.nullable {
             return Err(Error::invalid(format!(
-                "column '{name}' is NOT NULL and has no DEFAULT: rows that are there would have no value"
+                "column '{name}' is NOT NULL and has no DEFAULT: existing rows would have no value"
             )));
         }
         // Rows with equal keys become one sooner or later: what they add up to must not depend on when.
@@ -164,7 +164,7 @@ impl Altered<'_> {
         if wanted.kind != before.kind {
             if !widens(before.kind, wanted.kind) {
                 return Err(Error::not_supported(format!(
-                    "Can not change {} to {}: column '{name}' can only get a type that has all its values",
+                    "Can not change {} to {}: column '{name}' can only be widened",
                     before.kind, wanted.kind
                 )));
             }

@@ -167,8 +167,9 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
     });
     match places {
         Some(places) if !colocate::lies_as(table, &places) => Err(Error::not_supported(format!(
-            "table '{}' does not lie as group {group} does, and moving its replicas is not supported: create a table \
-             with \"{COLOCATE_WITH}\" = \"{group}\" and INSERT INTO it SELECT from this one",
+            "cannot add table '{}' to colocation group {group}: its replicas are on other backends, and moving them \
+             is not supported; create a table with \"{COLOCATE_WITH}\" = \"{group}\" and INSERT INTO it SELECT from \
+             this one",
             table.name
         ))),
         _ => Ok(()),

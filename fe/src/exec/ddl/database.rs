@@ -81,8 +81,8 @@ async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
         let failure = context.meta.view(|state| state.backups.get(&job.id)?.error.clone());
         return failure.map_or(Ok(None), |JobError { message, .. }| {
             Err(Error::conflict(format!(
-                "the database is not dropped, as its backup with label {} failed just now: {message}. Repeat the statement to \
-                 drop it without that backup",
+                "the database is not dropped, as its backup with label {} failed just now: {message}. Take another \
+                 backup first; repeating the statement drops the database without one",
                 job.label
             )))
         });

@@ -340,8 +340,10 @@ pub(in crate::exec) fn table_not_view<'a>(
         let database = state.database_or_current(name.database.as_deref(), current)?;
         if database.view(&name.name).is_some() {
             let full = format!("{}.{}", database.name, name.name);
-            return Err(Error::invalid(format!("'{full}' is not TABLE. Use 'DROP VIEW {full}'."))
-                .numbered(number::NOT_OF_THAT_KIND));
+            return Err(Error::invalid(format!(
+                "'{full}' is not TABLE. It is a view: use a VIEW statement, or check the name."
+            ))
+            .numbered(number::NOT_OF_THAT_KIND));
         }
     }
     found
@@ -503,7 +505,7 @@ mod tests {
             plan(move |t| drop(t.properties.insert(key.to_owned(), value.to_owned())))
         };
         let kept = set("storage_format", "V2").unwrap();
-        assert_eq!(kept.note.as_deref(), Some("kept, and without effect here: properties storage_format"));
+        assert_eq!(kept.note.as_deref(), Some("stored, but without effect in Coffer: properties storage_format"));
         assert_eq!((plan(|_| {}).unwrap().note, kept.properties["storage_format"].as_str()), (None, "V2"));
         assert_eq!(set("dynamic_partition.enable", "false").unwrap().note, None);
         for (key, value, text) in [

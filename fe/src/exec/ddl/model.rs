@@ -37,7 +37,8 @@ pub(super) fn check_placement(schema: &Schema, partition: &[String], bucket: &[S
     }
     if bucket.is_empty() {
         return Err(Error::invalid(format!(
-            "a {} KEY table cannot be distributed by RANDOM, for rows with equal keys must meet: use DISTRIBUTED BY HASH",
+            "a {} KEY table cannot be distributed by RANDOM, because rows with equal keys must be in the same bucket: \
+             use DISTRIBUTED BY HASH",
             schema.model
         )));
     }

@@ -60,8 +60,8 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<An
     let info = match opened {
         Opened::Created => String::new(),
         Opened::Attached => format!(
-            "attached to repository '{remote_name}' that is at the location, with all its snapshots; for another one there \
-             give the property {REMOTE_NAME}"
+            "attached to repository '{remote_name}' that already exists at the location, with all its snapshots; to \
+             create a separate one, set the property {REMOTE_NAME}"
         ),
     };
     let mut warnings = misspelt(&wanted.location, &wanted.properties);
@@ -121,14 +121,12 @@ fn wanted(statement: CreateRepository) -> Result<(Repository, Option<String>, bo
 fn check_removal(access: &RepositoryAccess, read_only: bool) -> Result<()> {
     if *access != RepositoryAccess::S3 {
         return Err(Error::not_supported(format!(
-            "property {DELETE_IF_EXISTS} is not supported but for WITH S3: remove the repository's folder by hand if you \
-             mean it"
+            "property {DELETE_IF_EXISTS} is not supported except for WITH S3: to start an empty repository, choose \
+             another location or remote_name"
         )));
     }
     if read_only {
-        return Err(Error::invalid(format!(
-            "a READ ONLY repository writes and removes nothing: {DELETE_IF_EXISTS} cannot be true for it"
-        )));
+        return Err(Error::invalid(format!("{DELETE_IF_EXISTS} cannot be true for a READ ONLY repository")));
     }
     Ok(())
 }
@@ -138,8 +136,8 @@ fn check_properties(properties: &Properties) -> Result<()> {
     match properties.iter().find(|(name, value)| *name != PASSPHRASE && holds_password(value)) {
         None => Ok(()),
         Some((name, _)) => Err(Error::invalid(format!(
-            "property {name} must not hold a password (scheme://user:password@...): endpoints are shown; give credentials as \
-             properties of their own, which are not"
+            "property {name} must not hold a password (scheme://user:password@...): endpoints are shown unmasked; \
+             give credentials as separate properties"
         ))),
     }
 }
@@ -154,8 +152,8 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
     // Locations show everywhere: the error does not repeat this one.
     if holds_password(location) {
         return Err(Error::invalid(
-            "the location of a repository must not hold a password (scheme://user:password@...): locations are shown; give \
-             credentials as properties, which are not",
+            "the location of a repository must not hold a password (scheme://user:password@...): locations are shown \
+             unmasked; give credentials as properties",
         ));
     }
     let scheme = location.split_once("://").map_or("file", |(scheme, _)| scheme);
@@ -212,11 +210,11 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     let (limits, mut properties) = limits(properties)?;
     let credential = within("the key file", take_credential(&mut properties)).await?;
     if removal(&mut properties)? {
-        return Err(Error::invalid(format!("{DELETE_IF_EXISTS} is of CREATE REPOSITORY: ALTER removes nothing")));
+        return Err(Error::invalid(format!("{DELETE_IF_EXISTS} applies only to CREATE REPOSITORY; omit it")));
     }
     if properties.contains_key(REMOTE_NAME) {
         return Err(Error::invalid(format!(
-            "{REMOTE_NAME} cannot be changed: DROP REPOSITORY {name} and create it again, which leaves what is there alone"
+            "{REMOTE_NAME} cannot be changed: DROP REPOSITORY {name} and create it again, which deletes no backups"
         )));
     }
     let mut properties = translated(&repository.location, properties)?;
@@ -337,8 +335,8 @@ fn left(state: &State, repository: RepositoryId) -> Vec<String> {
     let cleaning = state.jobs().filter(|job| job.repository() == repository && job.is_cleaning_repository());
     let told = cleaning.filter_map(|job| match job {
         JobRef::Backup(job) => Some(format!(
-            "what the cancelled backup '{}' of {} wrote may be left at the location: packs/{} and files with its time in the \
-             folder of its label",
+            "files of the cancelled backup '{}' of {} may remain at the location: packs/{} and files with its \
+             timestamp in its label's folder",
             job.label, job.timestamp, job.pack_prefix
         )),
         JobRef::Restore(_) | JobRef::Verify(_) => None,

@@ -16,8 +16,9 @@ pub(super) fn check<'a>(wanted: &Repository, known: impl IntoIterator<Item = &'a
         let other = self::folder(repository)?;
         if other.starts_with(&folder) || folder.starts_with(&other) {
             return Err(Error::conflict(format!(
-                "{DELETE_IF_EXISTS}: repository {} of this cluster lies in the folder '{folder}' that would be removed; DROP \
-                 REPOSITORY {} first if you mean it",
+                "{DELETE_IF_EXISTS}: repository {} of this cluster keeps its backups in the folder '{folder}' that \
+                 would be deleted; choose another name or location, or, to delete those backups permanently, DROP \
+                 REPOSITORY {} first",
                 repository.name, repository.name
             )));
         }

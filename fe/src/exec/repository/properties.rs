@@ -97,7 +97,8 @@ fn bytes_per_second(key: &str, text: &str) -> Result<u64> {
     let number = digits.trim().parse::<u64>().ok().and_then(|number| number.checked_mul(1 << shift));
     number.ok_or_else(|| {
         Error::invalid(format!(
-            "Invalid {key}: '{text}'; write bytes per second as a whole number, with K, M or G if you like; 0 lifts the limit"
+            "Invalid {key}: '{text}'; write bytes per second as a whole number, optionally with K, M or G; 0 means \
+             unlimited"
         ))
     })
 }

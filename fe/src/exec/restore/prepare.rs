@@ -56,7 +56,10 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
     warnings.extend(damage.map(|damage| format!("snapshot {label} has known damage: {damage}")));
     let saved = listed.and_then(|listed| listed.summary).map(|found| found.database_properties).unwrap_or_default();
     if let Some(source) = source.filter(|source| *source != info.database) {
-        return Err(Error::invalid(format!("snapshot {label} is of database '{}', not of '{source}'", info.database)));
+        return Err(Error::invalid(format!(
+            "snapshot {label} is a backup of database '{}', not of '{source}'",
+            info.database
+        )));
     }
     warnings.extend(select::nothing_excluded(&meta, objects, label));
     let (mut selected, selected_views) = select::select(meta, objects, label)?;

@@ -119,7 +119,7 @@ fn verdict(job: &VerifyJob) -> String {
     };
     let example = result.damage.first().map(|first| format!(", such as '{}'", first.object)).unwrap_or_default();
     let rest = match result.damage.len() as u64 {
-        listed if listed < count => format!("Damage lists {listed} of them, and cofferctl repository verify more"),
+        listed if listed < count => format!("Damage lists {listed} of them; cofferctl repository verify lists more"),
         _ => "see Damage".to_owned(),
     };
     format!("[CORRUPT, msg: {count} object(s) {found}{example}; {rest}; {advice}]")

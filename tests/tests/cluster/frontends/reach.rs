@@ -161,7 +161,7 @@ async fn who_hears_no_leader_or_leads_without_a_majority_is_not_ready() -> Outco
     let (leader, follower) = leader_and_follower(&cluster).await?;
     until_ready(leader).await?;
     network.cut(&follower.name);
-    until_not_ready(follower, "no leader has spoken").await?;
+    until_not_ready(follower, "no leader has contacted").await?;
     network.heal();
     until_ready(follower).await?;
 

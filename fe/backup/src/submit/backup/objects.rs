@@ -46,7 +46,10 @@ pub fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, Vec<Str
         }
     };
     if chosen.is_empty() {
-        return Err(Error::invalid(format!("nothing of database '{}' is left to back up", database.name)));
+        return Err(Error::invalid(format!(
+            "nothing of database '{}' is left to back up; check ON and EXCLUDE",
+            database.name
+        )));
     }
     Ok((chosen, warnings))
 }

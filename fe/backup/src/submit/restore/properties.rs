@@ -106,7 +106,7 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     for (key, values) in MEDIA {
         let Some(value) = left.remove(key) else { continue };
         if !values.iter().any(|known| known.eq_ignore_ascii_case(value.trim())) {
-            return Err(Error::invalid(format!("Invalid {key} value: {value}; it is {}", values.join(", "))));
+            return Err(Error::invalid(format!("Invalid {key} value: {value}; use {}", values.join(", "))));
         }
         without_effect.push(key);
     }
@@ -144,8 +144,7 @@ fn switch(key: &str, value: Option<String>) -> Result<bool> {
 
 fn replicas(key: &str, value: &str) -> Result<u32> {
     let number = value.trim().parse().ok().filter(|number| (1..=MAX_REPLICAS).contains(number));
-    number
-        .ok_or_else(|| Error::invalid(format!("Invalid {key} value: {value}; it is a number from 1 to {MAX_REPLICAS}")))
+    number.ok_or_else(|| Error::invalid(format!("Invalid {key} value: {value}; use a number from 1 to {MAX_REPLICAS}")))
 }
 
 fn allocation(value: &str) -> Result<u32> {

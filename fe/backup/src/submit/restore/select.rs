@@ -64,7 +64,7 @@ pub fn select(meta: SnapshotMeta, objects: &Objects, label: &str) -> Result<(Vec
         }
     };
     if tables.is_empty() && views.is_empty() {
-        return Err(Error::invalid(format!("nothing of snapshot {label} is left to restore")));
+        return Err(Error::invalid(format!("nothing of snapshot {label} is left to restore; check ON and EXCLUDE")));
     }
     Ok((tables, views))
 }

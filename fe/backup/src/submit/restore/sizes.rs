@@ -132,8 +132,8 @@ pub fn check_room(backends: &Backends, shares: &BTreeMap<BackendId, Size>) -> Re
         let room = room(&status.disks);
         if needed.bytes > room {
             return Err(Error::no_space(format!(
-                "backend {} has room for {room} bytes, and the restore would put {} bytes there: free or add space (what is \
-                 in the recycle bin takes some), add backends, or restore fewer tables or replicas",
+                "backend {} has room for {room} bytes, and the restore would put {} bytes there: free or add space \
+                 (the recycle bin also uses space), add backends, or restore fewer tables or replicas",
                 status.address, needed.bytes
             )));
         }

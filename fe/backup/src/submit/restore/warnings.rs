@@ -32,18 +32,19 @@ pub fn dropped_views(database: &Database, restored: &[RestoreView]) -> Vec<Table
 pub fn about(selected: &[Selected], targets: &[RestoreTarget], database: &Database, options: &Options) -> Vec<String> {
     let mut notes = Vec::new();
     if !options.without_effect.is_empty() {
-        notes.push(format!("without effect here: properties {}", options.without_effect.join(", ")));
+        notes.push(format!("without effect in Coffer: properties {}", options.without_effect.join(", ")));
     }
     for (one, target) in selected.iter().zip(targets) {
         let name = &one.name;
         if one.without_rows {
-            notes.push(format!("table '{name}': what is restored has no rows, the backup is metadata_only"));
+            notes.push(format!("table '{name}': no rows are restored, because the backup is metadata_only"));
         }
         match target.into.or(target.replaces).and_then(|id| database.tables.get(&id)) {
             Some(existing) => {
                 if *name != one.table.name {
                     notes.push(format!(
-                        "table '{name}' exists: '{}' is restored over it, and what that replaces goes to the recycle bin",
+                        "table '{name}' exists: '{}' is restored over it, and the replaced data goes to the recycle \
+                         bin",
                         one.table.name
                     ));
                 }
@@ -53,8 +54,9 @@ pub fn about(selected: &[Selected], targets: &[RestoreTarget], database: &Databa
                     && after < before
                 {
                     notes.push(format!(
-                        "table '{name}': restored partitions get {after} replicas, those there had {before}; ALTER TABLE {name} \
-                         MODIFY PARTITION (*) SET (\"replication_num\" = \"{before}\") gives them back"
+                        "table '{name}': restored partitions get {after} replicas instead of {before}; ALTER TABLE \
+                         {name} MODIFY PARTITION (*) SET (\"replication_num\" = \"{before}\") restores the previous \
+                         count"
                     ));
                 }
                 if target.into.is_some() {
@@ -101,7 +103,7 @@ fn about_properties(name: &str, properties: &BTreeMap<String, String>, options: 
 fn about_existing(existing: &Table, target: &RestoreTarget, options: &Options, notes: &mut Vec<String>) {
     let name = &existing.name;
     if target.into.is_some() && !options.reserve_dynamic && is_dynamic(&existing.properties) {
-        notes.push(format!("table '{name}' exists and keeps its properties: its dynamic partitions stay on"));
+        notes.push(format!("table '{name}' exists and keeps its properties: dynamic partitioning stays enabled"));
     }
     if options.clean_partitions || options.overwrite != Overwrite::Partitions {
         let restored = target.table.partitions.values().map(|partition| &partition.name);
@@ -131,9 +133,9 @@ pub fn reserve_periods(
         let partitions = target.table.partitions.values();
         let Some(Reserve { names, periods }) = reserve(properties, kind, partitions, times_ms) else { continue };
         notes.push(format!(
-            "table '{0}' would drop restored partitions again, because they are older than its dynamic partitions: {1}. So \
-             that they stay, {RESERVED_PERIODS} gets {periods}; ALTER TABLE {0} SET (\"{RESERVED_PERIODS}\" = \"NULL\") lets \
-             them go",
+            "table '{0}' would drop restored partitions that are older than its dynamic partition range: {1}. To keep \
+             them, {RESERVED_PERIODS} gets {periods}; ALTER TABLE {0} SET (\"{RESERVED_PERIODS}\" = \"NULL\") \
+             removes this protection, and they are then dropped",
             target.table.name,
             listed(&names)
         ));
@@ -183,7 +185,8 @@ pub fn about_views(
             if db != database {
                 if !stays(&db, &name) {
                     notes.push(format!(
-                        "view '{said}' reads '{db}.{name}', which does not exist: it cannot be read before"
+                        "view '{said}' reads '{db}.{name}', which does not exist: queries on the view fail until it \
+                         does"
                     ));
                 }
                 continue;
@@ -194,15 +197,16 @@ pub fn about_views(
             let alias = brought.iter().find(|(before, _)| *before == name).map(|(_, now)| now);
             notes.extend(match (alias, stays(&db, &name)) {
                 (Some(alias), true) => {
-                    Some(format!("view '{said}' reads '{name}' as it is here, not '{alias}', which is restored from it"))
+                    Some(format!("view '{said}' reads the existing '{name}', not its restored copy '{alias}'"))
                 }
                 (Some(alias), false) => Some(format!(
-                    "view '{said}' reads '{name}', which does not exist: it is restored as '{alias}'; ALTER VIEW {said} AS \
-                     names another table"
+                    "view '{said}' reads '{name}', which does not exist: it is restored as '{alias}'; use ALTER VIEW \
+                     {said} to change the reference"
                 )),
                 (None, true) => None,
                 (None, false) => Some(format!(
-                    "view '{said}' reads '{name}', which does not exist and is not restored: it cannot be read before"
+                    "view '{said}' reads '{name}', which does not exist and is not restored: queries on the view fail \
+                     until it exists"
                 )),
             });
         }
@@ -243,7 +247,7 @@ mod tests {
         assert_eq!(notes(query, &[("x", "t")], false), "");
         assert_eq!(notes(query, &[], true), "");
         assert!(notes(query, &[], false).contains("'t', which does not exist and is not restored"));
-        assert!(notes(query, &[("t", "t2")], true).contains("reads 't' as it is here, not 't2'"));
+        assert!(notes(query, &[("t", "t2")], true).contains("reads the existing 't', not its restored copy 't2'"));
         assert!(notes(query, &[("t", "t2")], false).contains("it is restored as 't2'"));
         assert_eq!(notes("SELECT 1 FROM there.t", &[], false), "");
         assert!(notes("SELECT 1 FROM gone.t", &[], false).contains("'gone.t', which does not exist"));

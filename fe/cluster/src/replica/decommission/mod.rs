@@ -196,10 +196,10 @@ impl Drain {
             return;
         }
         if let Some(tablet) = plan.homeless.first() {
-            tracing::warn!(tablets = plan.homeless.len(), %tablet, "no other living backend can take replicas");
+            tracing::warn!(tablets = plan.homeless.len(), %tablet, "no other live backend can take replicas");
         }
         if let Some(tablet) = plan.sourceless.first() {
-            tracing::warn!(tablets = plan.sourceless.len(), %tablet, "no healthy replica to copy is in reach");
+            tracing::warn!(tablets = plan.sourceless.len(), %tablet, "no healthy replica is reachable to copy from");
         }
     }
 
@@ -221,7 +221,7 @@ impl Drain {
             Ended::Removed { backend, result } => {
                 self.removing.remove(&backend);
                 match result {
-                    Ok(()) => tracing::info!(%backend, "a backend left: nothing refers to it"),
+                    Ok(()) => tracing::info!(%backend, "removed a decommissioned backend"),
                     Err(error) => tracing::info!(%backend, %error, "a backend cannot leave yet"),
                 }
             }
