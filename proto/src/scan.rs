@@ -9,6 +9,8 @@ pub const LAYOUT: &str = "coffer.layout";
 /// Key of the metadata of a scan's schema: there when the condition of the ticket was applied. A backend that is older
 /// than conditions would send all rows.
 pub const CONDITION: &str = "coffer.condition";
+/// Key of the metadata of a scan's schema: present when the ticket's `after_version` was applied.
+pub const AFTER_VERSION: &str = "coffer.after_version";
 
 /// Ranges of versions as text: `2-7,8-8`.
 pub fn format_layout(ranges: &[(u64, u64)]) -> String {

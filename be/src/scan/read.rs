@@ -8,7 +8,7 @@ use crate::tablet::rowset::from_arrow;
 use crate::tablet::{TabletMeta, TabletStore};
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DECIMAL64_MAX_PRECISION, DataType, Field, Schema as ArrowSchema, SchemaRef};
-use coffer_proto::scan::{CONDITION, LAYOUT, format_layout, parse_layout};
+use coffer_proto::scan::{AFTER_VERSION, CONDITION, LAYOUT, format_layout, parse_layout};
 use coffer_proto::v1;
 use coffer_rowset::condition::Condition;
 use coffer_rowset::{Origin, ReadPlan, RowReader};
@@ -60,8 +60,14 @@ impl Scan {
                 continue;
             }
             let tablet = store.find(wanted.tablet_id)?;
-            let (mut meta, pin) =
-                tablet.pinned(wanted.version, |rowset| layout.as_ref().is_none_or(|layout| within(layout, rowset)))?;
+            let after = ticket.after_version;
+            let (mut meta, pin) = tablet.pinned(wanted.version, |rowset| {
+                rowset.to <= after
+                    || (rowset.from > after && layout.as_ref().is_none_or(|layout| within(layout, rowset)))
+            })?;
+            if after > FIRST_VERSION {
+                keep_after(&mut meta, after)?;
+            }
             if meta.table_id != ticket.table_id {
                 return Err(Error::invalid(format!(
                     "tablet {} belongs to table {}, not to {}",
@@ -96,6 +102,9 @@ impl Scan {
         }
         if ticket.condition.is_some() {
             told.insert(CONDITION.to_owned(), String::new());
+        }
+        if ticket.after_version > 0 {
+            told.insert(AFTER_VERSION.to_owned(), String::new());
         }
         schema = schema.with_metadata(told);
         let left = if ticket.limit == 0 { u64::MAX } else { ticket.limit };
@@ -144,6 +153,18 @@ impl Scan {
         let options = RecordBatchOptions::new().with_row_count(Some(rows as usize));
         RecordBatch::try_new_with_options(self.schema.clone(), vec![], &options).map_err(from_arrow)
     }
+}
+
+/// Leaves out the rowsets up to a version. After a DELETE the rest would no longer describe everything that changed.
+fn keep_after(meta: &mut TabletMeta, version: u64) -> Result<()> {
+    if let Some(delete) = meta.deletes.iter().find(|delete| delete.version > version) {
+        return Err(Error::conflict(format!(
+            "version {} of tablet {} is a DELETE; read the partition without after_version",
+            delete.version, meta.tablet_id
+        )));
+    }
+    meta.rowsets.retain(|rowset| rowset.to > version);
+    Ok(())
 }
 
 /// The columns of the table, when ALTER TABLE changed them: a tablet learns of that with its next load.
@@ -238,6 +259,18 @@ mod tests {
         assert_eq!(rows(&store, &ticket(&[(7, 3)], &["id"], 1)).unwrap(), ["1"]);
         assert_eq!(rows(&store, &ticket(&[(7, 3)], &[], 0)).unwrap().len(), 3);
         assert_eq!(rows(&store, &ticket(&[(7, 3), (7, 3)], &[], 4)).unwrap().len(), 4);
+    }
+
+    #[test]
+    fn only_rows_loaded_after_a_version_are_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = store(dir.path());
+        let after = |after_version, columns: &[&str]| {
+            rows(&store, &v1::ScanTicket { after_version, ..ticket(&[(7, 3)], columns, 0) }).unwrap()
+        };
+        assert_eq!(after(1, &["id"]), ["1", "3", "2"]);
+        assert_eq!(after(2, &["id"]), ["2"]);
+        assert_eq!((after(2, &[]).len(), after(3, &[]).len()), (1, 0));
     }
 
     /// `id` compared with a number.

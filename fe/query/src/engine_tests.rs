@@ -157,6 +157,24 @@ async fn a_statement_may_name_the_partitions_it_reads() {
 }
 
 #[tokio::test]
+async fn a_statement_may_name_the_versions_it_reads() {
+    let (engine, _, _) = engine().await;
+    let count = |hints: &str| format!("SELECT count(*) FROM t PARTITION (high) WITH ({hints})");
+    assert_eq!(one(&engine, &count("version = 2")).await, "2");
+    assert_eq!(one(&engine, &count("version = 1")).await, "0");
+    assert_eq!(one(&engine, &count("version = 2, after_version = 2")).await, "0");
+    for (sql, text) in [
+        (count("version = 99"), "has no version 99"),
+        (count("version = -1"), "must be a version number"),
+        (count("after_version = 1"), "a backend is older"),
+        ("SELECT count(*) FROM t WITH (version = 1)".to_owned(), "one partition"),
+    ] {
+        let error = ask(&engine, &sql).await.unwrap_err();
+        assert!(error.message().contains(text), "{sql}: {error}");
+    }
+}
+
+#[tokio::test]
 async fn conditions_are_applied_by_backends() {
     let (engine, _, _) = engine().await;
     let plan = async |sql: &str| ask(&engine, &format!("EXPLAIN {sql}")).await.unwrap().concat().join(" ");

@@ -40,14 +40,14 @@ pub(super) struct Lookup {
     /// Database, if given, and name.
     names: Vec<(Option<String>, String)>,
     /// Table and partitions for each name that stands for a PARTITION clause.
-    parts: BTreeMap<String, (String, Vec<String>)>,
+    parts: BTreeMap<String, Part>,
 }
 
 impl Lookup {
     pub(super) fn new(target: Target, wanted: &Wanted, current: Option<&str>) -> Lookup {
         let names = wanted.names.iter().map(|name| (name.database.clone(), name.name.clone()));
-        let parts = wanted.parts.clone().into_iter().map(|(name, part)| (name, (part.table, part.partitions)));
-        Lookup { target, current: current.map(str::to_owned), names: names.collect(), parts: parts.collect() }
+        let parts = wanted.parts.clone();
+        Lookup { target, current: current.map(str::to_owned), names: names.collect(), parts }
     }
 }
 
@@ -61,7 +61,6 @@ impl Snapshot {
     pub(super) fn resolve(&self, lookup: Lookup) -> Result<Pinned> {
         let (state, current) = (&self.state, lookup.current.as_deref());
         let names: Vec<_> = lookup.names.into_iter().map(|(database, name)| ObjectName { database, name }).collect();
-        let parts = lookup.parts.into_iter().map(|(name, (table, partitions))| (name, Part { table, partitions }));
         match lookup.target {
             Target::Views => {
                 let views = names.iter().filter_map(|name| {
@@ -70,11 +69,11 @@ impl Snapshot {
                 });
                 Ok(Pinned { views: views.collect(), ..Pinned::default() })
             }
-            Target::Tables => Pinned::named(state, &names, &parts.collect(), (current, &self.who)),
+            Target::Tables => Pinned::named(state, &names, &lookup.parts, (current, &self.who)),
             Target::Catalog => Pinned::everything(state, &names, (current, &self.who)),
             Target::TablesOfView => {
                 let mut pinned = Pinned::default();
-                pinned.add(state, &names, &parts.collect(), current).map(|()| pinned)
+                pinned.add(state, &names, &lookup.parts, current).map(|()| pinned)
             }
         }
     }

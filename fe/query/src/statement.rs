@@ -94,8 +94,8 @@ impl Parsed {
         let mut parts = BTreeMap::new();
         if let Some(inner) = query_of(&mut self.statement) {
             let mut partitions = Partitions::default();
-            if inner.visit(&mut partitions).is_break() {
-                return Err(syntax("partitions of a table are named as in FROM t PARTITION (p1, p2)"));
+            if let ControlFlow::Break(error) = inner.visit(&mut partitions) {
+                return Err(error);
             }
             parts = partitions.parts;
             if let ControlFlow::Break(error) = inner.visit(&mut BadLiterals) {

@@ -4,13 +4,16 @@
 use super::groups;
 use super::macros::{expand, together};
 use super::shapes::{arguments, call, datetime, number, rename, reshape, taken};
+use super::versions::Versions;
 use crate::convert::written_fraction;
+use coffer_fe_meta::error::syntax;
 use coffer_stdx::Error;
 use datafusion::sql::sqlparser::ast::{
     CastKind, CharacterLength, DataType, ExactNumberInfo, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectNamePart,
     Query, Select, SetExpr, SetOperator, SetQuantifier, TableAlias, TableFactor, TimezoneInfo, TypedString, Value,
     VisitorMut,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -64,12 +67,14 @@ impl VisitorMut for Dual {
 }
 
 /// A table of which a statement reads only some partitions.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Part {
     /// The table.
     pub(crate) table: String,
     /// Its partitions, as written.
     pub(crate) partitions: Vec<String>,
+    /// Their versions.
+    pub(crate) versions: Versions,
 }
 
 /// Makes `FROM t PARTITION (p)` a table of its own, under a name that no table has: the engine would read the whole table
@@ -81,10 +86,12 @@ pub(crate) struct Partitions {
 }
 
 impl VisitorMut for Partitions {
-    type Break = ();
+    type Break = Error;
 
-    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<()> {
-        let TableFactor::Table { name, partitions, alias, .. } = factor else { return ControlFlow::Continue(()) };
+    fn pre_visit_table_factor(&mut self, factor: &mut TableFactor) -> ControlFlow<Error> {
+        let TableFactor::Table { name, partitions, alias, with_hints, .. } = factor else {
+            return ControlFlow::Continue(());
+        };
         // `t PARTITIONS (p)` and `t PARTITION p` read as an alias.
         let named = alias.as_ref().is_some_and(|alias| {
             let name = &alias.name;
@@ -92,11 +99,18 @@ impl VisitorMut for Partitions {
             name.quote_style.is_none() && word
         });
         if named {
-            return ControlFlow::Break(());
+            return ControlFlow::Break(syntax("partitions of a table are named as in FROM t PARTITION (p1, p2)"));
+        }
+        let versions =
+            Versions::of(&std::mem::take(with_hints)).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
+        if versions != Versions::default() && partitions.len() != 1 {
+            return ControlFlow::Break(syntax(
+                "versions belong to one partition: write FROM t PARTITION (p) WITH (...)",
+            ));
         }
         let partitions: Vec<String> = std::mem::take(partitions).into_iter().map(|name| name.value).collect();
         if let Some(ObjectNamePart::Identifier(table)) = name.0.last_mut().filter(|_| !partitions.is_empty()) {
-            let part = Part { table: table.value.clone(), partitions };
+            let part = Part { table: table.value.clone(), partitions, versions };
             // References go on to say the table's name.
             alias.get_or_insert_with(|| TableAlias {
                 explicit: true,
@@ -104,7 +118,10 @@ impl VisitorMut for Partitions {
                 columns: Vec::new(),
                 at: None,
             });
-            let unlike_any_table = format!("{} PARTITION ({})", part.table, part.partitions.join(", "));
+            let mut unlike_any_table = format!("{} PARTITION ({})", part.table, part.partitions.join(", "));
+            if versions != Versions::default() {
+                unlike_any_table = format!("{unlike_any_table} WITH ({})", self.parts.len());
+            }
             *table = Ident::with_quote('`', &unlike_any_table);
             self.parts.insert(unlike_any_table, part);
         }

@@ -9,4 +9,5 @@ pub(crate) mod operands;
 pub(crate) mod shapes;
 pub(crate) mod subqueries;
 pub(crate) mod typing;
+pub(crate) mod versions;
 pub(crate) mod wildcards;

@@ -14,7 +14,7 @@ use super::pin::TabletRead;
 use super::runtime_filter::Hint;
 use super::source::{Batches, Source};
 use coffer_proto::ids::{BackendId, TableId};
-use coffer_proto::scan::{CONDITION, LAYOUT};
+use coffer_proto::scan::{AFTER_VERSION, CONDITION, LAYOUT};
 use coffer_proto::v1::{ScanCondition, ScanTicket, TabletVersion};
 use coffer_stdx::{Error, ErrorKind, Result};
 use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
@@ -33,6 +33,8 @@ pub(crate) struct ScanSpec {
     pub(crate) schema: SchemaRef,
     /// The columns of the table as JSON, when ALTER TABLE changed them; else empty.
     pub(crate) changed: String,
+    /// Only the rows loaded after this version; 0 for all.
+    pub(crate) after_version: u64,
     /// Rows wanted in all, if not all.
     pub(crate) limit: Option<usize>,
     /// Which rows are wanted.
@@ -193,6 +195,7 @@ impl Reader {
             schema: self.spec.changed.clone(),
             condition: self.condition.clone(),
             narrow: self.spec.changed.is_empty(),
+            after_version: self.spec.after_version,
         }
     }
 
@@ -245,9 +248,11 @@ impl Reader {
         )
     }
 
-    /// A backend that knows no conditions sends all rows.
+    /// A backend that knows no conditions or version ranges sends all rows.
     fn check(&self, batch: &RecordBatch) -> Result<()> {
-        if self.condition.is_none() || batch.schema_ref().metadata().contains_key(CONDITION) {
+        let applied = |key| batch.schema_ref().metadata().contains_key(key);
+        if (self.condition.is_none() || applied(CONDITION)) && (self.spec.after_version == 0 || applied(AFTER_VERSION))
+        {
             return Ok(());
         }
         Err(Error::not_supported(format!(
@@ -289,6 +294,7 @@ mod tests {
     fn spec(limit: Option<usize>) -> Arc<ScanSpec> {
         let addresses = (1..4).map(|id| (BackendId(id), format!("b{id}"))).collect();
         Arc::new(ScanSpec {
+            after_version: 0,
             table: TableId(1),
             table_name: "t".to_owned(),
             schema: ints(&[]).schema(),

@@ -4,6 +4,7 @@
 use super::buckets::Buckets;
 use crate::granted::{Granted, granted};
 use crate::rewrite::dialect::Part;
+use crate::rewrite::versions::Versions;
 use coffer_fe_meta::account::{Privilege, Rights, Who};
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
@@ -31,6 +32,8 @@ pub(crate) struct PinnedTable {
     pub(crate) readable: bool,
     /// The partitions that the statement names, when it names some.
     only: Option<BTreeSet<PartitionId>>,
+    /// Only the rows loaded after this version are read; 0 for all.
+    pub(crate) after_version: u64,
 }
 
 /// A tablet to read.
@@ -121,6 +124,7 @@ impl Pinned {
                 let find = |name: &String| table.partition(name).ok_or_else(|| unknown_partition(name, &table.name));
                 let chosen = part.partitions.iter().map(|name| find(name).map(|partition| partition.id));
                 found.only = Some(chosen.collect::<Result<_>>()?);
+                found.limit_versions(part.versions)?;
                 known_as.clone_from(&name.name);
             }
             tables.insert(known_as, found);
@@ -191,7 +195,25 @@ impl PinnedTable {
         }
         let holders: BTreeSet<BackendId> = table.tablets().flat_map(|(_, tablet)| tablet.replicas.clone()).collect();
         let addresses = holders.into_iter().filter_map(|id| Some((id, state.backends.get(&id)?.address()))).collect();
-        PinnedTable { table: Arc::new(table), addresses: Arc::new(addresses), readable, only: None }
+        PinnedTable { table: Arc::new(table), addresses: Arc::new(addresses), readable, only: None, after_version: 0 }
+    }
+
+    /// Limits the named partitions to a range of versions.
+    fn limit_versions(&mut self, versions: Versions) -> Result<()> {
+        self.after_version = versions.after;
+        let Some(version) = versions.upto else { return Ok(()) };
+        let table = Arc::make_mut(&mut self.table);
+        for id in self.only.iter().flatten() {
+            let Some(partition) = table.partitions.get_mut(id) else { continue };
+            if version > partition.visible_version {
+                return Err(coffer_stdx::Error::invalid(format!(
+                    "partition {} of table '{}' has no version {version}; its visible version is {}",
+                    partition.name, table.name, partition.visible_version
+                )));
+            }
+            partition.visible_version = version;
+        }
+        Ok(())
     }
 
     /// Whether the statement may read a partition.
@@ -202,8 +224,9 @@ impl PinnedTable {
     /// The tablets that hold rows, of the partitions that `wanted` accepts and in these buckets.
     pub(crate) fn reads(&self, wanted: impl Fn(&Partition) -> bool, buckets: &Buckets) -> Vec<TabletRead> {
         let partitions = self.table.partitions.values();
-        let partitions =
-            partitions.filter(|part| part.visible_version > FIRST_VERSION && self.includes(part) && wanted(part));
+        let partitions = partitions.filter(|part| {
+            part.visible_version > FIRST_VERSION.max(self.after_version) && self.includes(part) && wanted(part)
+        });
         partitions
             .flat_map(|partition| {
                 let count = partition.tablets.len();

@@ -46,7 +46,8 @@ impl Known {
         table: &PinnedTable,
         tablets: &[&TabletRead],
     ) -> Option<Vec<Arc<TabletFacts>>> {
-        if tablets.len() > MAX_TABLETS {
+        // Facts describe all the versions of a tablet.
+        if tablets.len() > MAX_TABLETS || table.after_version > 0 {
             return None;
         }
         let changes = table.table.schema.past.changes;

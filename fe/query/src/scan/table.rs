@@ -85,6 +85,7 @@ impl CofferTable {
                 true => serde_json::to_string(&self.pinned.table.schema).unwrap_or_default(),
                 false => String::new(),
             },
+            after_version: self.pinned.after_version,
             limit: None,
             condition: None,
             hints: Vec::new(),
