@@ -3,7 +3,7 @@
 use coffer_fe_meta::account::{AccountName, Privilege, Rights, Role, User};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::catalog::schedule::ScheduleSpec;
-use coffer_fe_meta::command::{GlobalRestore, NewRepository, RestoredSchedule};
+use coffer_fe_meta::command::{AccountChange, GlobalRestore, NewRepository, RestoredSchedule};
 use coffer_fe_meta::error::Result;
 use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::Properties;
@@ -44,7 +44,7 @@ pub struct Change {
     pub kind: &'static str,
     /// The object's name.
     pub name: String,
-    /// CREATE, REPLACE, UNCHANGED, KEEP or SKIP.
+    /// CREATE, REPLACE, UNCHANGED, KEEP, SKIP or DROP.
     pub action: &'static str,
     /// Why, or what remains to be done.
     pub detail: String,
@@ -92,12 +92,47 @@ impl Content {
 
     /// Plans its restore into `state`.
     pub fn plan(&self, state: &State, options: Options) -> Plan {
+        let mut plan = self.plan_accounts(state, None, options);
+        self.repositories.iter().for_each(|saved| plan.add_repository(state, saved, options.now_ms));
+        self.schedules.iter().for_each(|saved| plan.add_schedule(state, saved));
+        plan
+    }
+
+    /// Plans a copy of its users and roles alone. `source` is the id of the cluster that took the snapshot. Earlier copies from
+    /// that cluster follow their originals; other accounts are treated as in [`Content::plan`].
+    pub fn plan_copy(&self, state: &State, source: &str, options: Options) -> Plan {
+        let mut plan = self.plan_accounts(state, Some(source), options);
+        for (key, user) in state.users.iter().filter(|(key, _)| !self.users.contains_key(*key)) {
+            if user.copied_from.as_deref() == Some(source) {
+                let name = AccountName::from_key(key);
+                let has_node = Rights::of(user, name.is_root(), &state.roles).holds(Privilege::Node);
+                let shown = name.to_string();
+                plan.add_drop("USER", &shown, AccountChange::DropUser { name }, !has_node || options.holds_node);
+            }
+        }
+        for (name, role) in state.roles.iter().filter(|(name, _)| !self.roles.contains_key(*name)) {
+            if role.copied_from.as_deref() == Some(source) {
+                let allowed = !role.grants.global.contains(&Privilege::Node) || options.holds_node;
+                plan.add_drop("ROLE", name, AccountChange::DropRole { role: name.clone() }, allowed);
+            }
+        }
+        plan
+    }
+
+    fn plan_accounts(&self, state: &State, source: Option<&str>, options: Options) -> Plan {
         let mut plan = Plan::default();
+        let origin = |saved: &Option<String>| source.map(str::to_owned).or_else(|| saved.clone());
+        let options_for = |copied_from: Option<&str>| Options {
+            overwrite: options.overwrite || (source.is_some() && copied_from == source),
+            ..options
+        };
         let mut roles = state.roles.clone();
         for (name, role) in &self.roles {
+            let role = &Role { copied_from: origin(&role.copied_from), ..role.clone() };
             let existing = state.roles.get(name);
+            let options = options_for(existing.and_then(|old| old.copied_from.as_deref()));
             let has_node = existing.into_iter().chain([role]).any(|role| role.grants.global.contains(&Privilege::Node));
-            let (action, detail) = decide(existing.map(|old| old == role), has_node, options);
+            let (action, detail) = decide(existing.map(|old| old.grants == role.grants), has_node, options);
             match action {
                 "CREATE" => drop(plan.restore.new_roles.insert(name.clone(), role.clone())),
                 "REPLACE" => drop(plan.restore.replaced_roles.insert(name.clone(), role.clone())),
@@ -108,9 +143,13 @@ impl Content {
         roles.extend(plan.restore.new_roles.clone().into_iter().chain(plan.restore.replaced_roles.clone()));
         for (key, user) in &self.users {
             let (name, existing) = (AccountName::from_key(key), state.users.get(key));
+            // Root cannot be dropped, and never follows another cluster's root.
+            let user = &User { copied_from: origin(&user.copied_from).filter(|_| !name.is_root()), ..user.clone() };
+            let options = options_for(existing.and_then(|old| old.copied_from.as_deref()));
             let holds_node = |user| Rights::of(user, name.is_root(), &roles).holds(Privilege::Node);
             let has_node = existing.into_iter().chain([user]).any(holds_node);
-            let is_equal = existing.map(|old| *old == User { id: old.id, ..user.clone() });
+            let is_equal =
+                existing.map(|old| *old == User { id: old.id, copied_from: old.copied_from.clone(), ..user.clone() });
             let (action, detail) = decide(is_equal, has_node, options);
             match action {
                 "CREATE" => drop(plan.restore.new_users.insert(key.clone(), user.clone())),
@@ -119,8 +158,6 @@ impl Content {
             }
             plan.note("USER", &name.to_string(), action, detail);
         }
-        self.repositories.iter().for_each(|saved| plan.add_repository(state, saved, options.now_ms));
-        self.schedules.iter().for_each(|saved| plan.add_schedule(state, saved));
         plan
     }
 }
@@ -141,6 +178,15 @@ fn decide(is_equal: Option<bool>, has_node: bool, options: Options) -> (&'static
 impl Plan {
     fn note(&mut self, kind: &'static str, name: &str, action: &'static str, detail: &str) {
         self.changes.push(Change { kind, name: name.to_owned(), action, detail: detail.to_owned() });
+    }
+
+    fn add_drop(&mut self, kind: &'static str, name: &str, drop: AccountChange, allowed: bool) {
+        if allowed {
+            self.restore.drops.push(drop);
+            self.note(kind, name, "DROP", "its original was dropped");
+        } else {
+            self.note(kind, name, "SKIP", "its original was dropped, but it holds NODE_PRIV; run the restore as root");
+        }
     }
 
     fn add_repository(&mut self, state: &State, saved: &SavedRepository, now_ms: u64) {

@@ -1,6 +1,7 @@
 //! What the repository keeps of a backup job: its catalog objects and its summary. Pure, and the same bytes for the same
 //! record, so that a repeated write finds its object there.
 
+use coffer_fe_meta::catalog::database::portable;
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::catalog::view::View;
@@ -126,7 +127,7 @@ pub(crate) fn origin(job: &BackupJob) -> Origin {
         repository_name: Some(job.repository_name.clone()),
         incremental: job.incremental,
         partial: job.partial,
-        database_properties: job.db_properties.clone(),
+        database_properties: portable(&job.db_properties),
         schedule: job.schedule.clone().map(|run| ScheduleTag { id: run.id, name: run.name, sequence: run.sequence }),
     }
 }

@@ -3,22 +3,25 @@
 
 #![allow(missing_docs, reason = "fields are named after the catalog objects they become")]
 
-use crate::account::{AccountName, Digests, Grantee, Privilege, Scope, User};
+use crate::account::User;
 use crate::catalog::cluster::Access;
 use crate::catalog::job::{BackupState, JobError, ManifestPart, RestoreOptions, RestoreTarget, RestoreView, Sweep};
 use crate::catalog::rate::{RateChange, RateLimits};
 use crate::catalog::schedule::{ScheduleSpec, Timing};
 use crate::catalog::table::Partitioning;
-use crate::definition::Definition;
+use crate::definition::{DatabaseChange, Definition};
 use coffer_proto::ids::{BackendId, DbId, JobId, PartitionId, RepositoryId, TableId, TabletId, TransactionId};
 use coffer_stdx::{Error, ErrorKind};
 use coffer_table::Schema;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+mod account;
 mod protection;
+mod standby;
 
 pub use crate::definition::{NewPartition, Placement};
+pub use account::AccountChange;
 pub use protection::{GlobalRestore, RestoredSchedule, VerifyChange};
 
 /// A change.
@@ -213,6 +216,9 @@ pub enum Command {
     DownloadDone {
         job: JobId,
         parts: Vec<u32>,
+        /// Where the bytes of each part came from, in a job with a transfer plan.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        bytes: Vec<crate::catalog::job::RestoredBytes>,
     },
     /// Tablets that were downloaded are gone, with a disk for instance: from COMMIT back to DOWNLOADING, where only these tasks are
     /// done.
@@ -284,6 +290,9 @@ impl Command {
                     partitions.iter().map(|partition| SMALL / 4 + placed(&partition.placement)).sum()
                 }
                 Command::Define(Definition::CreateView(new)) => new.view.query.len(),
+                Command::Define(Definition::AlterDatabaseIf { change: DatabaseChange::AddLabels(labels), .. }) => {
+                    labels.iter().map(String::len).sum()
+                }
                 Command::Truncate { partitions, .. } => partitions.iter().map(|(_, placement)| placed(placement)).sum(),
                 Command::Drain(DrainChange::Swap { swaps, .. }) => 4 * PER_TABLET * swaps.len(),
                 Command::CommitTransaction { tablets, partitions, .. }
@@ -338,50 +347,6 @@ pub enum ScheduleChange {
         sequences: Vec<u64>,
         error: Option<String>,
         retry: bool,
-    },
-}
-
-/// What happens to accounts. Passwords come as digests.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AccountChange {
-    CreateUser {
-        name: AccountName,
-        digests: Digests,
-        roles: BTreeSet<String>,
-    },
-    SetPassword {
-        name: AccountName,
-        digests: Digests,
-    },
-    /// `root` stays.
-    DropUser {
-        name: AccountName,
-    },
-    CreateRole {
-        role: String,
-    },
-    /// Whoever has it loses it.
-    DropRole {
-        role: String,
-    },
-    Grant {
-        to: Grantee,
-        scope: Scope,
-        privileges: BTreeSet<Privilege>,
-    },
-    /// Refused when none of them is held on exactly that scope.
-    Revoke {
-        from: Grantee,
-        scope: Scope,
-        privileges: BTreeSet<Privilege>,
-    },
-    GrantRoles {
-        to: AccountName,
-        roles: BTreeSet<String>,
-    },
-    RevokeRoles {
-        from: AccountName,
-        roles: BTreeSet<String>,
     },
 }
 

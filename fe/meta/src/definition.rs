@@ -72,6 +72,12 @@ pub enum Definition {
         db: DbId,
         properties: BTreeMap<String, String>,
     },
+    /// Refused unless the database's properties have the expected values. An empty value expects the property to be unset.
+    AlterDatabaseIf {
+        db: DbId,
+        expected: BTreeMap<String, String>,
+        change: DatabaseChange,
+    },
     ChangeTable(Box<TableChange>),
     /// `with` takes the name of `table`, which takes its name, or without `swap` goes to the recycle bin.
     ReplaceTable {
@@ -119,6 +125,15 @@ pub enum Definition {
         #[serde(default)]
         recycle_ms: Option<u64>,
     },
+}
+
+/// What a conditional ALTER DATABASE changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DatabaseChange {
+    /// An empty value removes a property.
+    SetProperties(BTreeMap<String, String>),
+    /// Load labels that a standby treats as used once its next restore has switched.
+    AddLabels(Vec<String>),
 }
 
 /// Queries of views that say another name of a database. `apply` reads no SQL, so the leader sends them; what was changed

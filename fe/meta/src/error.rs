@@ -40,6 +40,7 @@ pub mod number {
     pub const PRIVILEGE_NEEDED: u16 = 1227;
     pub const BAD_VARIABLE_VALUE: u16 = 1231;
     pub const READ_ONLY_VARIABLE: u16 = 1238;
+    pub const READ_ONLY_DATABASE: u16 = 1290;
     pub const INTERRUPTED: u16 = 1317;
     pub const ACCOUNT_FAILED: u16 = 1396;
     pub const QUERY_TIMEOUT: u16 = 3024;
@@ -87,6 +88,23 @@ pub fn database_exists(name: &str) -> Error {
 pub fn database_not_there(name: &str) -> Error {
     Error::not_found(format!("Can't drop database '{name}'; database doesn't exist"))
         .numbered(number::DATABASE_NOT_THERE)
+}
+
+/// A write to a database with `read_only` set.
+pub fn read_only_database(name: &str) -> Error {
+    Error::conflict(format!(
+        "Database '{name}' is read-only. If it is being migrated, retry on the target; otherwise ALTER DATABASE ... SET \
+         PROPERTIES (\"read_only\" = \"false\") allows writes again"
+    ))
+    .numbered(number::READ_ONLY_DATABASE)
+}
+
+/// A write to a database with `standby` set.
+pub fn standby_database(name: &str) -> Error {
+    Error::conflict(format!(
+        "Database '{name}' is a read-only standby. Write to its source, or open it with cofferctl migrate --cutover or --promote"
+    ))
+    .numbered(number::READ_ONLY_DATABASE)
 }
 
 /// CREATE TABLE of one that is there.

@@ -5,6 +5,7 @@
 //! [`Command::UseRules`] on, which the leader writes as soon as every frontend says that it knows these rules
 //! (`raft::upgrade`); until then all go on as before. A frontend that finds newer rules than it knows stops.
 
+use crate::catalog::database;
 use crate::catalog::schedule::VERIFY_EVERY;
 use crate::command::{Command, NewRestore, ScheduleChange};
 use crate::definition::Definition;
@@ -38,7 +39,16 @@ pub const STANDBY: u32 = 8;
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
 fn since(state: &State, command: &Command) -> u32 {
     match command {
+        Command::Define(Definition::AlterDatabaseIf { .. }) => STANDBY,
+        Command::Define(Definition::CreateDatabase { properties, .. } | Definition::SetDatabase { properties, .. })
+            if database::is_on(properties, database::READ_ONLY) || database::is_on(properties, database::STANDBY) =>
+        {
+            STANDBY
+        }
+        Command::CreateRestore(new) if new.standby_owner().is_some() => STANDBY,
+        Command::RestoreGlobal { restore, .. } if restore.has_copies() => STANDBY,
         Command::Define(Definition::ChangeTable(change)) if change.schema.has_widened_sums() => COLUMN_HISTORY,
+        Command::CreateRestore(new) if new.options.needs_standby_rules() => STANDBY,
         Command::CreateRestore(new) if needs_column_history(state, new) => COLUMN_HISTORY,
         Command::CreateBackup(new) if new.incremental => INCREMENTAL,
         Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,

@@ -48,6 +48,10 @@ pub const MAX_ROLES: usize = 1_000;
 pub const MAX_GRANTS: usize = 10_000;
 /// Loads of one database that are not yet visible or aborted.
 pub const MAX_OPEN_TRANSACTIONS: usize = 1_000;
+/// Labels of one ALTER DATABASE ... ADD LOAD LABELS.
+pub const MAX_LABELS_PER_STATEMENT: usize = 10_000;
+/// Labels that wait for a standby's next restore.
+pub const MAX_PENDING_LABELS: usize = 5_000_000;
 /// Tablets of one backup or restore: the default of `max_backup_tablets_per_job`, and the fixed limit of earlier releases.
 pub const MAX_TABLETS_PER_JOB: usize = 300_000;
 /// The highest value of `max_backup_tablets_per_job`.

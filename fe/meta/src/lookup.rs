@@ -9,6 +9,7 @@ use crate::catalog::table::{Partition, Table, Tablet};
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::catalog::view::View;
 use crate::error::{self, Error, Result};
+use crate::feature_version;
 use crate::jobs::JobRef;
 use crate::state::State;
 use coffer_proto::ids::{DbId, TableId, TabletId};
@@ -50,6 +51,15 @@ impl State {
     /// The database given in a statement, else the session's; errors 1049 and 1046.
     pub fn database_or_current(&self, given: Option<&str>, current: Option<&str>) -> Result<&Database> {
         self.database(given.or(current).ok_or_else(error::no_database)?)
+    }
+
+    /// Error 1290 if the database is read-only or a standby.
+    pub fn check_writable(&self, db: DbId) -> Result<()> {
+        match self.databases.get(&db).filter(|_| self.rules >= feature_version::STANDBY) {
+            Some(database) if database.is_read_only() => Err(error::read_only_database(&database.name)),
+            Some(database) if database.is_standby() => Err(error::standby_database(&database.name)),
+            _ => Ok(()),
+        }
     }
 
     /// A table by name; errors 1049, 1046 and 1051.

@@ -1,8 +1,9 @@
 //! CREATE, ALTER and DROP DATABASE.
 
-use crate::ast::{DatabaseStatement, Statement};
+use crate::ast::{DatabaseStatement, Properties, Statement};
 use crate::cursor::Cursor;
 use crate::names;
+use coffer_fe_meta::definition::DatabaseChange;
 use coffer_fe_meta::error::Result;
 use sqlparser::tokenizer::Token;
 
@@ -43,10 +44,30 @@ pub(super) fn rename(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Database(DatabaseStatement::RenameDatabase { name, to }))
 }
 
-/// `ALTER DATABASE name SET PROPERTIES (...)`.
+/// `ALTER DATABASE name SET PROPERTIES (...) [IF PROPERTIES (...)]`.
 pub(super) fn set_properties(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.eat_all(&["ALTER", "DATABASE"]);
     let name = cursor.name("a database name")?;
     cursor.need("SET")?;
-    Ok(Statement::Database(DatabaseStatement::SetDatabase { name, properties: cursor.optional_properties()? }))
+    let properties = cursor.optional_properties()?;
+    Ok(Statement::Database(match condition(cursor)? {
+        None => DatabaseStatement::SetDatabase { name, properties },
+        Some(expected) => {
+            DatabaseStatement::AlterDatabaseIf { name, change: DatabaseChange::SetProperties(properties), expected }
+        }
+    }))
+}
+
+/// `ALTER DATABASE name ADD LOAD LABELS ("label", ...) [IF PROPERTIES (...)]`.
+pub(super) fn add_labels(cursor: &mut Cursor<'_>) -> Result<Statement> {
+    cursor.eat_all(&["ALTER", "DATABASE"]);
+    let name = cursor.name("a database name")?;
+    ["ADD", "LOAD", "LABELS"].into_iter().try_for_each(|word| cursor.need(word))?;
+    let change = DatabaseChange::AddLabels(cursor.parenthesised(|cursor| cursor.string("a load label"))?);
+    let expected = condition(cursor)?.unwrap_or_default();
+    Ok(Statement::Database(DatabaseStatement::AlterDatabaseIf { name, change, expected }))
+}
+
+fn condition(cursor: &mut Cursor<'_>) -> Result<Option<Properties>> {
+    cursor.eat_all(&["IF", "PROPERTIES"]).then(|| cursor.properties()).transpose()
 }

@@ -208,6 +208,8 @@ fn definition(cursor: &mut Cursor<'_>) -> Result<Statement> {
         database::rename(cursor)
     } else if cursor.is("ALTER") && cursor.is_nth(1, "DATABASE") && cursor.is_nth(4, "PROPERTIES") {
         database::set_properties(cursor)
+    } else if cursor.is("ALTER") && cursor.is_nth(1, "DATABASE") && cursor.is_nth(4, "LOAD") {
+        database::add_labels(cursor)
     } else {
         Err(known::refuse(cursor))
     }

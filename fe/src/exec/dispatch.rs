@@ -79,6 +79,9 @@ async fn run_cluster(context: &Context, session: &Session, statement: ClusterSta
         ClusterStatement::ShowBackends => Ok(Answer::Rows(nodes::backends(context))),
         ClusterStatement::ShowBrokers => Ok(Answer::Rows(nodes::brokers(context))),
         ClusterStatement::ShowFrontendConfig { like } => settings::show(context, like.as_deref()).map(Answer::Rows),
+        ClusterStatement::ShowProc(path) if backup::coverage::is_path(&path) => {
+            backup::coverage::show(context, session).await
+        }
         ClusterStatement::ShowProc(path) => {
             from_catalog(context, session, |state, _| show::proc_path(context, session, state, &path))
         }
@@ -105,6 +108,9 @@ async fn run_database(context: &Context, session: &mut Session, statement: Datab
         }
         DatabaseStatement::RenameDatabase { name, to } => ddl::rename_database(context, session, &name, &to).await,
         DatabaseStatement::SetDatabase { name, properties } => ddl::set_database(context, &name, &properties).await,
+        DatabaseStatement::AlterDatabaseIf { name, change, expected } => {
+            ddl::alter_database_if(context, &name, change, expected).await
+        }
         DatabaseStatement::ShowDatabases { like } => context
             .meta
             .view(|state| Ok::<_, Error>(tables::databases(state, &state.rights(&session.who())?, like.as_deref())))

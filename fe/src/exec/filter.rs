@@ -45,7 +45,8 @@ fn find(set: &RowSet, name: &str) -> Result<usize> {
     })
 }
 
-fn holds(cell: &str, condition: &RowCondition) -> bool {
+/// Whether a comparison is true of a cell.
+pub(super) fn holds(cell: &str, condition: &RowCondition) -> bool {
     let order = compare(cell, &condition.value);
     match condition.operator {
         RowOperator::Equal => order == Ordering::Equal,

@@ -85,12 +85,19 @@ pub(super) async fn restore(
         Some("true") => true,
         Some(other) => return Err(Error::invalid(format!("Invalid overwrite value '{other}'; use true or false"))),
     };
+    let accounts_only = match left.remove("content").map(|value| value.to_ascii_lowercase()).as_deref() {
+        None | Some("all") => false,
+        Some("accounts") => true,
+        Some(other) => return Err(Error::invalid(format!("Invalid content value '{other}'; use all or accounts"))),
+    };
     let timestamp = left.remove("backup_timestamp");
     none_left("global restore", &left)?;
-    let content = read(context, statement, timestamp.as_deref()).await?;
+    let (content, source) = read(context, statement, timestamp.as_deref()).await?;
     let (mut state, now_ms) = (context.meta.view(State::clone), now_ms());
     let holds_node = state.rights(&session.who())?.holds(Privilege::Node);
-    let mut plan = content.plan(&state, Options { overwrite, holds_node, now_ms });
+    let options = Options { overwrite, holds_node, now_ms };
+    let mut plan =
+        if accounts_only { content.plan_copy(&state, &source, options) } else { content.plan(&state, options) };
     for new in &mut plan.restore.repositories {
         new.properties = context.backends.vault().seal(&new.properties)?;
     }
@@ -109,7 +116,8 @@ pub(super) async fn restore(
     Ok(Answer::Rows(set))
 }
 
-async fn read(context: &Context, statement: &GlobalSnapshot, timestamp: Option<&str>) -> Result<Content> {
+/// The snapshot's content, and the id of the cluster that took it.
+async fn read(context: &Context, statement: &GlobalSnapshot, timestamp: Option<&str>) -> Result<(Content, String)> {
     let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     let label = &statement.label;
     repository::within(REPOSITORY, async {
@@ -118,7 +126,8 @@ async fn read(context: &Context, statement: &GlobalSnapshot, timestamp: Option<&
             Some(timestamp) => SnapshotId::new(label, timestamp)?,
             None => choose::only(&open.snapshots_of(label).await?, label, &record.name)?,
         };
-        open.read_global(&open.read_info(&id).await?).await
+        let info = open.read_info(&id).await?;
+        Ok((open.read_global(&info).await?, info.cluster_id))
     })
     .await
 }

@@ -112,7 +112,9 @@ fn need_of_database(statement: &DatabaseStatement) -> Need<'_> {
         DatabaseStatement::CreateDatabase { name, .. } => Need::OnDatabase(Create, Some(name)),
         DatabaseStatement::DropDatabase { name, .. } => Need::OnDatabase(Drop, Some(name)),
         DatabaseStatement::RenameDatabase { name, to } => renamed_database(name, to),
-        DatabaseStatement::SetDatabase { name, .. } => Need::OnDatabase(Alter, Some(name)),
+        DatabaseStatement::SetDatabase { name, .. } | DatabaseStatement::AlterDatabaseIf { name, .. } => {
+            Need::OnDatabase(Alter, Some(name))
+        }
         // Lists only what the user may see.
         DatabaseStatement::ShowDatabases { .. } => Need::Nothing,
         DatabaseStatement::ShowCreateDatabase(name) => Need::SeeDatabase(Some(name)),

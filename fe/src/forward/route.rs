@@ -107,6 +107,7 @@ fn of_database(statement: &DatabaseStatement) -> Place {
         | DatabaseStatement::DropDatabase { .. }
         | DatabaseStatement::RenameDatabase { .. }
         | DatabaseStatement::SetDatabase { .. }
+        | DatabaseStatement::AlterDatabaseIf { .. }
         | DatabaseStatement::ShowTransactions { .. } => Place::Leader,
         DatabaseStatement::ShowDatabases { .. } | DatabaseStatement::ShowCreateDatabase(_) => Place::Reader,
     }

@@ -8,7 +8,7 @@ use coffer_table::name::is_name_char;
 const MAX_CHARS: usize = 128;
 
 /// Whether a label is well-formed: 1 to 128 of letters and digits of any script, `-`, `_`, `:` and `.`.
-pub(super) fn check(label: &str) -> Result<()> {
+pub(crate) fn check(label: &str) -> Result<()> {
     let allowed = |character: char| is_name_char(character) || ":.".contains(character);
     if (1..=MAX_CHARS).contains(&label.chars().count()) && label.chars().all(allowed) {
         return Ok(());

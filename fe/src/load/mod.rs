@@ -18,7 +18,7 @@
 
 mod delete;
 pub mod http;
-mod label;
+pub(crate) mod label;
 mod leader_forwarding;
 mod ledger;
 mod publication;

@@ -15,7 +15,7 @@ fn cluster() -> State {
 /// A user with a role, one with NODE_PRIV, a root password, a repository with a secret, and a schedule.
 fn source() -> State {
     let mut state = cluster();
-    state.roles.insert("reader".to_owned(), Role { grants: Grants::global(&[Privilege::Select]) });
+    state.roles.insert("reader".to_owned(), Role { grants: Grants::global(&[Privilege::Select]), ..Role::default() });
     state
         .users
         .insert("app".to_owned(), User { sha1: Some([1; 20]), roles: ["reader".to_owned()].into(), ..User::default() });
@@ -119,4 +119,28 @@ fn the_first_format_is_still_read() {
 fn write_golden() {
     let text = serde_json::to_string(&Content::of(&source(), None).unwrap()).unwrap();
     std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/global/golden.json"), text + "\n").unwrap();
+}
+
+#[test]
+fn copied_accounts_follow_their_originals_and_others_stay() {
+    let (mut original, mut state) = (source(), cluster());
+    state.users.insert("ops".to_owned(), User::default());
+    let mut copy = |original: &State, cluster: &str| {
+        let options = Options { overwrite: false, holds_node: true, now_ms: 2 };
+        let Plan { restore, changes } = Content::of(original, None).unwrap().plan_copy(&state, cluster, options);
+        apply(&mut state, &Command::RestoreGlobal { restore: Box::new(restore), now_ms: 2 }).into_result().unwrap();
+        let changed = changes.into_iter().filter(|change| change.action != "UNCHANGED");
+        changed.map(|change| format!("{} {}", change.action, change.name)).collect::<Vec<_>>().join(", ")
+    };
+    let kept = "KEEP 'ops'@'%', KEEP 'root'@'%'";
+    assert_eq!(copy(&original, "a"), format!("CREATE reader, CREATE 'app'@'%', {kept}"));
+    original.users.get_mut("app").unwrap().sha1 = Some([3; 20]);
+    assert_eq!(copy(&original, "b"), format!("KEEP 'app'@'%', {kept}"));
+    assert_eq!(copy(&original, "a"), format!("REPLACE 'app'@'%', {kept}"));
+    original.users.remove("app");
+    original.roles.clear();
+    assert_eq!(copy(&original, "b"), kept);
+    assert_eq!(copy(&original, "a"), format!("{kept}, DROP 'app'@'%', DROP reader"));
+    assert!(!state.users.contains_key("app") && state.roles.is_empty());
+    assert!(state.repositories.is_empty() && state.schedules.is_empty());
 }

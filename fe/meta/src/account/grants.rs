@@ -126,6 +126,9 @@ pub struct Role {
     /// What it holds.
     #[serde(default)]
     pub grants: Grants,
+    /// The id of the cluster that it was copied from. Later copies from that cluster replace or drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_from: Option<String>,
 }
 
 /// A user; digests only, never the password.
@@ -147,6 +150,9 @@ pub struct User {
     /// Tells it from earlier and later accounts of its name; those that a cluster begins with have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
+    /// The id of the cluster that it was copied from. Later copies from that cluster replace or drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_from: Option<String>,
 }
 
 impl User {

@@ -202,7 +202,10 @@ mod tests {
 
     #[test]
     fn roles_add_what_they_hold_and_root_holds_everything() {
-        let mut roles = BTreeMap::from([("readers".to_owned(), Role { grants: Grants::global(&[Privilege::Select]) })]);
+        let mut roles = BTreeMap::from([(
+            "readers".to_owned(),
+            Role { grants: Grants::global(&[Privilege::Select]), ..Role::default() },
+        )]);
         let mut user = User { roles: ["readers".to_owned(), "gone".to_owned()].into(), ..User::default() };
         assert!(Rights::of(&user, false, &roles).holds(Privilege::Select));
         assert!(Rights::of_role("readers", &roles).unwrap().holds(Privilege::Select));

@@ -25,14 +25,7 @@ pub(super) fn create_database(state: &mut State, name: &str) -> Result<Outcome> 
 }
 
 pub(super) fn set_database(state: &mut State, db: DbId, properties: &BTreeMap<String, String>) -> Result<Outcome> {
-    let known = known_database_mut(state, db)?;
-    for (key, value) in properties {
-        if value.is_empty() {
-            known.properties.remove(key);
-        } else {
-            known.properties.insert(key.clone(), value.clone());
-        }
-    }
+    known_database_mut(state, db)?.merge_properties(properties);
     Ok(Outcome::Done)
 }
 

@@ -1,6 +1,6 @@
 //! RESTORE GLOBAL SNAPSHOT: adds accounts and definitions in one entry, or nothing.
 
-use super::{cluster, schedule};
+use super::{account, cluster, schedule};
 use crate::account::User;
 use crate::catalog::schedule::ScheduleSpec;
 use crate::command::{GlobalRestore, Outcome};
@@ -11,6 +11,9 @@ use std::collections::BTreeMap;
 
 pub(super) fn restore(state: &mut State, restore: &GlobalRestore, now_ms: u64) -> Result<Outcome> {
     let mut next = state.clone();
+    for drop in &restore.drops {
+        account::change(&mut next, drop)?;
+    }
     check_new("role", &restore.new_roles, &next.roles)?;
     check_new("user", &restore.new_users, &next.users)?;
     next.roles.extend(restore.new_roles.clone().into_iter().chain(restore.replaced_roles.clone()));

@@ -21,11 +21,13 @@ mod recycle_bin;
 mod repository;
 mod restore;
 mod schedule;
+mod standby;
 mod transaction;
 mod verify;
 mod view;
+mod write_guard;
 
-use crate::command::{Command, Outcome};
+use crate::command::{Command, Outcome, RestoreStep};
 use crate::definition::Definition;
 use crate::error::Result;
 use crate::state::State;
@@ -49,6 +51,7 @@ fn once(state: &mut State, request: &str, now_ms: u64, command: &Command) -> Out
 }
 
 fn change(state: &mut State, command: &Command) -> Result<Outcome> {
+    write_guard::check(state, command)?;
     match command {
         Command::Bootstrap { cluster_id } => cluster::bootstrap(state, cluster_id),
         Command::UseRules { rules } => {
@@ -108,8 +111,14 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         }
         Command::UploadDone { job, part, manifest } => job::upload_done(state, *job, *part, manifest),
         Command::CreateRestore(new) => restore::create(state, new),
-        Command::AdvanceRestore { job, from, to, now_ms } => restore::advance(state, *job, (from, *to), *now_ms),
-        Command::DownloadDone { job, parts } => restore::download_done(state, *job, parts),
+        Command::AdvanceRestore { job, from, to, now_ms } => {
+            let outcome = restore::advance(state, *job, (from, *to), *now_ms)?;
+            if *to == RestoreStep::Committing {
+                standby::after_switch(state, *job, *now_ms);
+            }
+            Ok(outcome)
+        }
+        Command::DownloadDone { job, parts, bytes } => restore::download_done(state, *job, parts, bytes),
         Command::DownloadAgain { job, done } => restore::download_again(state, *job, done),
         Command::MoveReplicas { job, from, to } => restore::move_replicas(state, *job, *from, to),
         Command::JobTime { job, used_ms } => job::used(state, *job, *used_ms),
@@ -153,7 +162,8 @@ fn define(state: &mut State, definition: &Definition) -> Result<Outcome> {
             }
             Ok(outcome)
         }
-        Definition::SetDatabase { db, properties } => catalog::set_database(state, *db, properties),
+        Definition::SetDatabase { db, properties } => standby::set_properties(state, *db, properties),
+        Definition::AlterDatabaseIf { db, expected, change } => standby::alter_if(state, *db, expected, change),
         Definition::ChangeTable(change) => columns::change(state, change),
         Definition::ReplaceTable { db, table, with, swap, now_ms } => {
             columns::replace(state, *db, (*table, *with), (*swap, *now_ms))

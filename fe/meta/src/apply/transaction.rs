@@ -53,6 +53,7 @@ pub(super) fn begin(
         deadline_ms,
         state: TransactionState::Prepared,
         sequence: 0,
+        visible_sequence: 0,
         precommitted_ms: 0,
         committed_ms: 0,
         tablets: Vec::new(),
@@ -233,7 +234,10 @@ pub(super) fn make_visible(state: &mut State, id: TransactionId, now_ms: u64) ->
             partition.visible_ms = now_ms;
         }
     }
-    known_mut(state, id)?.state = TransactionState::Visible { versions, rows, at_ms: now_ms };
+    let visible_sequence = if state.rules >= feature_version::STANDBY { state.take_id() } else { 0 };
+    let transaction = known_mut(state, id)?;
+    transaction.visible_sequence = visible_sequence;
+    transaction.state = TransactionState::Visible { versions, rows, at_ms: now_ms };
     Ok(Outcome::Done)
 }
 

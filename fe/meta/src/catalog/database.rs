@@ -7,6 +7,32 @@ use coffer_proto::ids::{DbId, TableId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// With the value `true`, the database refuses writes.
+pub const READ_ONLY: &str = "read_only";
+/// With the value `true`, the database refuses all writes except the restores of its owner.
+pub const STANDBY: &str = "standby";
+/// A property of both a standby and a RESTORE. The restore is accepted only if the two are equal.
+pub const STANDBY_OWNER: &str = "standby_owner";
+/// The label of the snapshot that a standby holds.
+pub const STANDBY_SNAPSHOT: &str = "standby_snapshot";
+/// The timestamp of that snapshot.
+pub const STANDBY_TIMESTAMP: &str = "standby_timestamp";
+/// `cofferctl migrate` keeps its state in properties with this prefix.
+const MIGRATION_PREFIX: &str = "cofferctl.";
+
+/// The properties that belong in a snapshot: all but those that describe the role of this copy of the database.
+pub fn portable(properties: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let is_local = |key: &str| {
+        [READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP].contains(&key)
+            || key.starts_with(MIGRATION_PREFIX)
+    };
+    properties.iter().filter(|(key, _)| !is_local(key)).map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+pub(crate) fn is_on(properties: &BTreeMap<String, String>, key: &str) -> bool {
+    properties.get(key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
 /// A database and its tables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Database {
@@ -22,12 +48,43 @@ pub struct Database {
     /// As set; `replication_num` and `replication_allocation` are for tables that do not say.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub properties: BTreeMap<String, String>,
+    /// Of a standby: the labels of the loads that its next restore brings.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub pending_labels: Map<String, ()>,
 }
 
 impl Database {
     /// Without tables.
     pub fn new(id: DbId, name: &str) -> Database {
-        Database { id, name: name.to_owned(), tables: Map::new(), views: Map::new(), properties: BTreeMap::new() }
+        Database {
+            id,
+            name: name.to_owned(),
+            tables: Map::new(),
+            views: Map::new(),
+            properties: BTreeMap::new(),
+            pending_labels: Map::new(),
+        }
+    }
+
+    /// Whether [`READ_ONLY`] is set.
+    pub fn is_read_only(&self) -> bool {
+        is_on(&self.properties, READ_ONLY)
+    }
+
+    /// Whether [`STANDBY`] is set.
+    pub fn is_standby(&self) -> bool {
+        is_on(&self.properties, STANDBY)
+    }
+
+    /// Sets properties; an empty value removes one.
+    pub(crate) fn merge_properties(&mut self, properties: &BTreeMap<String, String>) {
+        for (key, value) in properties {
+            if value.is_empty() {
+                self.properties.remove(key);
+            } else {
+                self.properties.insert(key.clone(), value.clone());
+            }
+        }
     }
 
     /// Whether a table or view has this name.

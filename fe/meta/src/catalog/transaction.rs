@@ -25,6 +25,9 @@ pub struct Transaction {
     /// Transactions of one table are published in this order.
     #[serde(default)]
     pub sequence: u64,
+    /// An id taken when it became visible; 0 before that, and under earlier rules.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub visible_sequence: u64,
     /// When it was precommitted, milliseconds; 0: it was not.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub precommitted_ms: u64,
@@ -42,6 +45,14 @@ pub struct Transaction {
     /// A DELETE: which rows of older versions go.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete: Option<Predicate>,
+}
+
+impl Transaction {
+    /// A unique number for a visible load. A backup contains the load if this number is below its job id.
+    pub fn visible_position(&self) -> Option<u64> {
+        let is_visible = matches!(self.state, TransactionState::Visible { .. });
+        is_visible.then(|| self.visible_sequence.max(self.sequence).max(self.id.0))
+    }
 }
 
 fn is_zero(ms: &u64) -> bool {

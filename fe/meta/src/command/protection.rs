@@ -1,6 +1,6 @@
 //! The contents of the commands for verification and for restoring a global snapshot.
 
-use super::NewRepository;
+use super::{AccountChange, NewRepository};
 use crate::account::{Role, User};
 use crate::catalog::schedule::ScheduleSpec;
 use crate::catalog::verify::{Checkpoint, VerifyResult, VerifySpec};
@@ -32,6 +32,9 @@ pub struct GlobalRestore {
     pub replaced_users: BTreeMap<String, User>,
     pub repositories: Vec<NewRepository>,
     pub schedules: Vec<RestoredSchedule>,
+    /// Drops the copied users and roles whose originals are gone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drops: Vec<AccountChange>,
 }
 
 /// A schedule to create paused.
@@ -41,4 +44,13 @@ pub struct RestoredSchedule {
     /// By name, because it may be created by the same command. It overrides the id in `spec`.
     pub repository: String,
     pub spec: ScheduleSpec,
+}
+
+impl GlobalRestore {
+    /// Whether it adds, replaces or drops accounts that are copies of another cluster's.
+    pub(crate) fn has_copies(&self) -> bool {
+        let users = self.new_users.values().chain(self.replaced_users.values()).map(|user| &user.copied_from);
+        let roles = self.new_roles.values().chain(self.replaced_roles.values()).map(|role| &role.copied_from);
+        users.chain(roles).any(Option::is_some) || !self.drops.is_empty()
+    }
 }

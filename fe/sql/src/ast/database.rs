@@ -1,6 +1,7 @@
 //! Databases.
 
 use super::clauses::{Properties, RowFilter};
+use coffer_fe_meta::definition::DatabaseChange;
 
 /// A statement about databases.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -13,6 +14,8 @@ pub enum DatabaseStatement {
     RenameDatabase { name: String, to: String },
     /// ALTER DATABASE name SET PROPERTIES (...).
     SetDatabase { name: String, properties: Properties },
+    /// ALTER DATABASE name {SET PROPERTIES (...) IF PROPERTIES (...) | ADD LOAD LABELS (...) [IF PROPERTIES (...)]}.
+    AlterDatabaseIf { name: String, change: DatabaseChange, expected: Properties },
     /// SHOW DATABASES [LIKE 'x'].
     ShowDatabases { like: Option<String> },
     /// SHOW CREATE DATABASE db.
@@ -27,7 +30,8 @@ impl DatabaseStatement {
             Self::CreateDatabase { .. }
             | Self::DropDatabase { .. }
             | Self::RenameDatabase { .. }
-            | Self::SetDatabase { .. } => false,
+            | Self::SetDatabase { .. }
+            | Self::AlterDatabaseIf { .. } => false,
             Self::ShowDatabases { .. } | Self::ShowCreateDatabase(_) | Self::ShowTransactions { .. } => true,
         }
     }

@@ -6,6 +6,7 @@ use crate::ast::{
     AddPartitions, BinKind, BoundText, ClusterStatement, ColumnChange, CreateView, DatabaseStatement, PartitionDef,
     PartitionValues, Place, Recover, RecycleBinStatement, StepUnit, TableChange, TableStatement, ViewStatement,
 };
+use coffer_fe_meta::definition::DatabaseChange;
 use coffer_fe_meta::error::ErrorKind;
 use coffer_table::{Column, ColumnType};
 
@@ -78,6 +79,14 @@ fn other_changes_of_tables() {
         properties: properties(&[("k", "v")]),
     });
     assert_eq!(good("ALTER DATABASE a SET PROPERTIES ('k' = 'v')"), set);
+    for (clause, change) in [
+        ("SET PROPERTIES ('k' = 'v')", DatabaseChange::SetProperties(properties(&[("k", "v")]))),
+        ("ADD LOAD LABELS ('x', 'y')", DatabaseChange::AddLabels(names(&["x", "y"]))),
+    ] {
+        let altered =
+            DatabaseStatement::AlterDatabaseIf { name: "a".to_owned(), change, expected: properties(&[("k", "")]) };
+        assert_eq!(good(&format!("ALTER DATABASE a {clause} IF PROPERTIES ('k' = '')")), Statement::Database(altered));
+    }
     let database = Statement::Database(DatabaseStatement::RenameDatabase { name: "a".to_owned(), to: "b".to_owned() });
     assert_eq!(good("ALTER DATABASE a RENAME b"), database);
     refused(&[

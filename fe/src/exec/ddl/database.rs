@@ -5,10 +5,13 @@ use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::names;
 use crate::exec::session::Session;
+use crate::load::label;
+use coffer_fe_meta::catalog::database::{READ_ONLY, STANDBY};
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::Command;
-use coffer_fe_meta::definition::Definition;
+use coffer_fe_meta::definition::{DatabaseChange, Definition};
 use coffer_fe_meta::error::{self, Error, ErrorKind, Result, number};
+use coffer_fe_meta::limits::MAX_LABELS_PER_STATEMENT;
 use coffer_fe_meta::lookup::JobKind;
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::ahead;
@@ -24,8 +27,7 @@ pub async fn create_database(
     if_not_exists: bool,
     properties: &Properties,
 ) -> Result<Answer> {
-    properties::for_database(properties)?;
-    let (name, properties) = (name.to_owned(), properties.clone());
+    let (name, properties) = (name.to_owned(), checked(properties)?);
     let created = match names::check_not_reserved(&name) {
         Ok(()) if properties.is_empty() => context.meta.propose(Command::CreateDatabase { name }).await,
         Ok(()) => context.meta.propose(Command::Define(Definition::CreateDatabase { name, properties })).await,
@@ -53,6 +55,8 @@ pub async fn drop_database(
         let error = error::database_not_there(name);
         return if if_exists { Ok(noted(&error)) } else { Err(error) };
     };
+    // Checked early, so that a refused drop cancels no restore.
+    context.meta.view(|state| state.check_writable(db))?;
     let mut done = Done::default();
     let command = if force {
         done.warnings.extend(end_job(context, db).await?);
@@ -95,12 +99,52 @@ async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
 
 /// ALTER DATABASE ... SET PROPERTIES.
 pub(in crate::exec) async fn set_database(context: &Context, name: &str, properties: &Properties) -> Result<Answer> {
-    properties::for_database(properties)?;
-    let db = context.meta.view(|state| state.find_database(name).map(|database| database.id));
-    let db = db.ok_or_else(|| error::unknown_database(name))?;
-    let properties = properties.clone();
+    let properties = checked(properties)?;
+    let db = context.meta.view(|state| state.database(name).map(|database| database.id))?;
     context.meta.propose(Command::Define(Definition::SetDatabase { db, properties })).await?;
     Ok(Answer::ok())
+}
+
+/// ALTER DATABASE ... IF PROPERTIES, and ADD LOAD LABELS.
+pub(in crate::exec) async fn alter_database_if(
+    context: &Context,
+    name: &str,
+    change: DatabaseChange,
+    expected: Properties,
+) -> Result<Answer> {
+    properties::for_database(&expected)?;
+    let change = match change {
+        DatabaseChange::SetProperties(properties) => DatabaseChange::SetProperties(checked(&properties)?),
+        DatabaseChange::AddLabels(labels) if labels.len() > MAX_LABELS_PER_STATEMENT => {
+            return Err(Error::limit(format!(
+                "Cannot add {} load labels: one statement takes at most {MAX_LABELS_PER_STATEMENT}; use several",
+                labels.len()
+            )));
+        }
+        DatabaseChange::AddLabels(labels) => {
+            labels.iter().try_for_each(|one| label::check(one))?;
+            DatabaseChange::AddLabels(labels)
+        }
+    };
+    let db = context.meta.view(|state| state.database(name).map(|database| database.id))?;
+    context.meta.propose(Command::Define(Definition::AlterDatabaseIf { db, expected, change })).await?;
+    Ok(Answer::ok())
+}
+
+/// Validates the properties of a database. The two that close it are stored in lower case, so that no spelling is ignored.
+fn checked(given: &Properties) -> Result<Properties> {
+    properties::for_database(given)?;
+    let check = |(key, value): (&String, &String)| {
+        let (lower_key, lower_value) = (key.to_ascii_lowercase(), value.to_ascii_lowercase());
+        match (lower_key.as_str(), lower_value.as_str()) {
+            (READ_ONLY | STANDBY, "true" | "false" | "") => Ok((lower_key, lower_value)),
+            (READ_ONLY | STANDBY, _) => {
+                Err(Error::invalid(format!("Invalid {key} value '{value}'; use true or false")))
+            }
+            _ => Ok((key.clone(), value.clone())),
+        }
+    };
+    given.iter().map(check).collect()
 }
 
 /// ALTER DATABASE ... RENAME. Views that name it follow.

@@ -18,8 +18,8 @@ pub use alter_table::alter_table_set;
 pub use coffer_fe_schema::properties::{
     AUTO_BUCKET, COLOCATE_WITH, REPLICATION_ALLOCATION, REPLICATION_NUM, show_allocation,
 };
+pub(in crate::exec) use database::{alter_database_if, rename_database, set_database};
 pub use database::{create_database, drop_database};
-pub(in crate::exec) use database::{rename_database, set_database};
 pub(in crate::exec) use partition::place;
 
 use crate::exec::answer::{Answer, Done};

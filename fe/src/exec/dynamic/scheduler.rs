@@ -54,7 +54,8 @@ async fn look(context: &Context, looked: &mut Looked) {
     let mut due = Vec::new();
     let mut known = Looked::new();
     for (db, table) in state.databases.values().flat_map(|db| db.tables.values().map(move |table| (db.id, table))) {
-        if !spec::is_on(&table.properties) {
+        // A table that is skipped is due as soon as its database takes writes again.
+        if !spec::is_on(&table.properties) || state.check_writable(db).is_err() {
             continue;
         }
         match looked.remove(&table.id) {

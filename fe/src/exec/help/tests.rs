@@ -215,7 +215,9 @@ fn topic_of_database(statement: &DatabaseStatement) -> &'static str {
     match statement {
         DatabaseStatement::CreateDatabase { .. } => "CREATE DATABASE",
         DatabaseStatement::DropDatabase { .. } => "DROP DATABASE",
-        DatabaseStatement::RenameDatabase { .. } | DatabaseStatement::SetDatabase { .. } => "ALTER DATABASE",
+        DatabaseStatement::RenameDatabase { .. }
+        | DatabaseStatement::SetDatabase { .. }
+        | DatabaseStatement::AlterDatabaseIf { .. } => "ALTER DATABASE",
         DatabaseStatement::ShowDatabases { .. } => "SHOW DATABASES",
         DatabaseStatement::ShowCreateDatabase(_) => "SHOW CREATE DATABASE",
         DatabaseStatement::ShowTransactions { .. } => "SHOW TRANSACTION",

@@ -10,7 +10,9 @@ use coffer_fe_schema::text::{NONE, time};
 use coffer_fe_sql::ast::RowFilter;
 
 /// What operators call columns in conditions, beside their names.
-const ALIASES: [(&str, &str); 2] = [("id", "TransactionId"), ("status", "TransactionStatus")];
+const ALIASES: [(&str, &str); 2] = [("id", "TransactionId"), ("status", STATUS)];
+const STATUS: &str = "TransactionStatus";
+const SEQUENCE: &str = "VisibleSequence";
 
 /// A row per load that is open or whose label is remembered, the newest first.
 pub(in crate::exec) fn show(
@@ -23,7 +25,7 @@ pub(in crate::exec) fn show(
         "TransactionId",
         "Label",
         "Coordinator",
-        "TransactionStatus",
+        STATUS,
         "LoadJobSourceType",
         "PrepareTime",
         "PreCommitTime",
@@ -36,6 +38,7 @@ pub(in crate::exec) fn show(
         "ErrMsg",
         "TableName",
         "LoadedRows",
+        SEQUENCE,
     ]);
     // What was loaded into a table that is gone is shown to who may see the whole database.
     let table =
@@ -43,9 +46,6 @@ pub(in crate::exec) fn show(
     let seen = |transaction: &&Transaction| {
         transaction.db == database.id && rights.sees_table(&database.name, table(transaction))
     };
-    for transaction in state.transactions.values().rev().filter(seen) {
-        set.push(row(transaction, table(transaction)));
-    }
     let mut wanted = wanted.clone();
     let columns = wanted.conditions.iter_mut().map(|condition| &mut condition.column);
     for column in columns.chain(wanted.order_by.iter_mut().map(|(column, _)| column)) {
@@ -53,10 +53,27 @@ pub(in crate::exec) fn show(
             *column = (*name).to_owned();
         }
     }
+    let candidates = state.transactions.values().rev().filter(|transaction| may_match(transaction, &wanted));
+    for transaction in candidates.filter(seen) {
+        set.push(row(transaction, table(transaction)));
+    }
     filter::apply(set, &wanted)
 }
 
-fn row(transaction: &Transaction, table: &str) -> [String; 16] {
+/// Applies the conditions that a cutover polls with before any row is formatted; a database may remember millions of loads.
+fn may_match(transaction: &Transaction, wanted: &RowFilter) -> bool {
+    wanted.conditions.iter().all(|condition| match &condition.column {
+        column if column.eq_ignore_ascii_case(STATUS) => filter::holds(transaction.state.name(), condition),
+        column if column.eq_ignore_ascii_case(SEQUENCE) => filter::holds(&sequence(transaction), condition),
+        _ => true,
+    })
+}
+
+fn sequence(transaction: &Transaction) -> String {
+    transaction.visible_position().unwrap_or(0).to_string()
+}
+
+fn row(transaction: &Transaction, table: &str) -> [String; 17] {
     let none = || NONE.to_owned();
     let (rows, finished, reason) = match &transaction.state {
         TransactionState::Prepared => (none(), none(), String::new()),
@@ -83,6 +100,7 @@ fn row(transaction: &Transaction, table: &str) -> [String; 16] {
         String::new(),
         if table.is_empty() { none() } else { table.to_owned() },
         rows,
+        sequence(transaction),
     ]
 }
 
@@ -127,7 +145,7 @@ mod tests {
             show(&state, (&rights, Some("db")), (None, &wanted)).map(|set| set.rows)
         };
         let all = show(&state, (&rights, None), (Some("db"), &RowFilter::default())).unwrap();
-        assert_eq!((all.columns.len(), all.rows.len()), (16, 2));
+        assert_eq!((all.columns.len(), all.rows.len()), (17, 2));
         assert_eq!(all.rows[0][1].as_deref(), Some("b"), "the newest first");
         let rows = find("status", "PRECOMMITTED").unwrap();
         assert!(rows.len() == 1 && rows[0][1].as_deref() == Some("a") && rows[0][12].as_deref() == Some("8000"));

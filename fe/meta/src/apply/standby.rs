@@ -1,0 +1,129 @@
+//! Changes to the properties that close a database, and what a standby records with each restore.
+
+use super::catalog::{self, known_database, known_database_mut};
+use crate::catalog::database::{Database, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
+use crate::catalog::job::RestoreState;
+use crate::catalog::transaction::{Transaction, TransactionState};
+use crate::command::Outcome;
+use crate::definition::DatabaseChange;
+use crate::error::{Error, Result};
+use crate::feature_version;
+use crate::limits;
+use crate::state::State;
+use coffer_proto::ids::{DbId, JobId, TableId, TransactionId};
+use std::collections::BTreeMap;
+
+/// ALTER DATABASE ... IF PROPERTIES.
+pub(super) fn alter_if(
+    state: &mut State,
+    db: DbId,
+    expected: &BTreeMap<String, String>,
+    change: &DatabaseChange,
+) -> Result<Outcome> {
+    let database = known_database(state, db)?;
+    for (key, value) in expected {
+        let actual = database.properties.get(key).map_or("", String::as_str);
+        if actual != value {
+            return Err(Error::conflict(format!(
+                "Database '{}' was not altered: property '{key}' is '{actual}', not '{value}'",
+                database.name
+            )));
+        }
+    }
+    match change {
+        DatabaseChange::SetProperties(properties) => set_properties(state, db, properties),
+        DatabaseChange::AddLabels(labels) => add_labels(state, db, labels),
+    }
+}
+
+/// A restore is checked only when it starts, so a database is neither closed nor opened while one can still change it.
+pub(super) fn set_properties(state: &mut State, db: DbId, properties: &BTreeMap<String, String>) -> Result<Outcome> {
+    if state.rules < feature_version::STANDBY {
+        return catalog::set_database(state, db, properties);
+    }
+    let before = known_database(state, db)?;
+    let mut after = before.clone();
+    after.merge_properties(properties);
+    if (before.is_read_only(), before.is_standby()) != (after.is_read_only(), after.is_standby()) {
+        check_no_restore(state, before)?;
+    }
+    if !after.is_standby() {
+        after.pending_labels.clear();
+    }
+    state.databases.insert(db, after);
+    Ok(Outcome::Done)
+}
+
+fn check_no_restore(state: &State, database: &Database) -> Result<()> {
+    let mut jobs = state.restores.values().filter(|job| job.db == database.id);
+    match jobs.find(|job| job.state.step() < RestoreState::Committing.step()) {
+        None => Ok(()),
+        Some(job) => Err(Error::conflict(format!(
+            "Database '{}' was not altered: restore job {} with label {} is running in it; wait for it or cancel it",
+            database.name, job.id, job.label
+        ))),
+    }
+}
+
+fn add_labels(state: &mut State, db: DbId, labels: &[String]) -> Result<Outcome> {
+    let database = known_database(state, db)?;
+    if !database.is_standby() {
+        return Err(Error::conflict(format!("Cannot add load labels: database '{}' is not a standby", database.name)));
+    }
+    // The running restore would activate labels of loads that its snapshot lacks.
+    check_no_restore(state, database)?;
+    let new = labels.iter().filter(|label| !database.pending_labels.contains_key(label)).count();
+    if database.pending_labels.len() + new > limits::MAX_PENDING_LABELS {
+        return Err(Error::limit(format!(
+            "Cannot add load labels: a standby takes at most {} per restore; lower label_keep_s on the source",
+            limits::MAX_PENDING_LABELS
+        )));
+    }
+    let pending = &mut known_database_mut(state, db)?.pending_labels;
+    for label in labels {
+        pending.insert(label.clone(), ());
+    }
+    Ok(Outcome::Done)
+}
+
+/// Runs in the entry that switches a restore's tables, so a standby's rows, labels and recovery point change together.
+pub(super) fn after_switch(state: &mut State, job: JobId, now_ms: u64) {
+    let Some(job) = state.restores.get(&job).filter(|_| state.rules >= feature_version::STANDBY) else { return };
+    let Some(database) = state.databases.get_mut(&job.db).filter(|database| database.is_standby()) else { return };
+    database.properties.insert(STANDBY_SNAPSHOT.to_owned(), job.label.clone());
+    database.properties.insert(STANDBY_TIMESTAMP.to_owned(), job.timestamp.clone());
+    let (db, labels) = (database.id, std::mem::take(&mut database.pending_labels));
+    // A label that arrives again starts a new retention period.
+    state.transactions.retain(|_, old| old.db != db || !labels.contains_key(&old.label) || !is_copied(old));
+    for label in labels.keys() {
+        let id = TransactionId(state.take_id());
+        state.transactions.insert(id, copied(id, db, label, now_ms));
+    }
+}
+
+/// No table has this id.
+const NO_TABLE: TableId = TableId(0);
+
+fn is_copied(transaction: &Transaction) -> bool {
+    transaction.table == NO_TABLE
+}
+
+/// A finished load that only holds a label.
+fn copied(id: TransactionId, db: DbId, label: &str, now_ms: u64) -> Transaction {
+    Transaction {
+        id,
+        label: label.to_owned(),
+        db,
+        table: NO_TABLE,
+        begun_ms: now_ms,
+        deadline_ms: now_ms,
+        state: TransactionState::Visible { versions: Vec::new(), rows: 0, at_ms: now_ms },
+        sequence: id.0,
+        visible_sequence: id.0,
+        precommitted_ms: 0,
+        committed_ms: now_ms,
+        tablets: Vec::new(),
+        missed: Vec::new(),
+        delete: None,
+    }
+}
