@@ -167,7 +167,7 @@ async fn an_older_leader_and_a_foreign_cluster_are_refused_and_tasks_repeat() {
     frontend.greet(&[&one]).await;
     assert_eq!(frontend.try_greet(&one, "test", 0).await.unwrap_err().kind(), ErrorKind::NotLeader);
     assert_eq!(frontend.try_greet(&one, "other", 9).await.unwrap_err().kind(), ErrorKind::Conflict);
-    let drop = || Work::Drop(v1::DropTablets { tablet_ids: vec![10, 11] });
+    let drop = || Work::Drop(v1::DropTablets { tablet_ids: vec![10, 11], erase: false });
     frontend.task(1, drop()).await.unwrap();
     let answer = one.load(&[("column_separator", "|")], lines(0, 10)).await;
     assert_eq!(answer["Status"], "Success", "{answer}");

@@ -78,6 +78,11 @@ impl ManifestReader {
         Ok(None)
     }
 
+    /// Like [`ManifestReader::next`], for passing records on: the tablet's id and its encoded record.
+    pub async fn next_encoded(&mut self) -> Result<Option<(u64, Vec<u8>)>> {
+        Ok(self.next().await?.map(|tablet| (tablet.tablet_id, tablet.encode_to_vec())))
+    }
+
     /// What was read; complete after [`ManifestReader::next`] gave `None`.
     pub fn counts(&self) -> End {
         self.counts

@@ -301,7 +301,7 @@ mod tests {
     }
 
     fn drop_nothing() -> Option<Work> {
-        Some(Work::Drop(v1::DropTablets { tablet_ids: vec![1] }))
+        Some(Work::Drop(v1::DropTablets { tablet_ids: vec![1], erase: false }))
     }
 
     async fn result(queue: &TaskQueue) -> v1::TaskResult {

@@ -4,6 +4,7 @@
 //! [`scrub`] finds damage that no query meets. What happens on disk is in `tablet::replace`.
 
 pub mod clone;
+mod restored;
 pub mod scrub;
 pub mod service;
 

@@ -1,8 +1,9 @@
-//! The `Replicas` service: metas and files of healthy tablets, for backends that repair theirs.
+//! The `Replicas` service: metas and files of healthy tablets, for backends that repair or restore theirs.
 //!
 //! A file is hashed while it is sent, so damage is found at the source too: its replica becomes bad, and the other end is
 //! told and throws away what it got.
 
+use super::restored;
 use crate::tablet::{DataFile, Tablet, TabletStore, changed_bytes};
 use crate::task::blocking;
 use bytes::Bytes;
@@ -11,6 +12,8 @@ use coffer_proto::v1::replicas_server::Replicas;
 use coffer_proto::{status, v1};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, TryStreamExt};
 use std::fs::File;
 use std::io::Read;
 use std::sync::Arc;
@@ -81,9 +84,32 @@ fn read(tablet: &Tablet, file: &DataFile, give: impl Fn(Bytes) -> bool) -> Resul
     if hasher.finalize().to_hex().as_str() == file.blake3 { Ok(()) } else { Err(changed_bytes(&file.name)) }
 }
 
+type Streamed<T> = BoxStream<'static, Result<T, Status>>;
+
+fn streamed<T>(found: Result<impl Stream<Item = Result<T>> + Send + 'static>) -> Result<Response<Streamed<T>>, Status> {
+    let stream = found.map_err(|error| status::to_status(&error))?;
+    Ok(Response::new(stream.map_err(|error| status::to_status(&error)).boxed()))
+}
+
 #[tonic::async_trait]
 impl Replicas for ReplicasService {
     type ReadStream = ReceiverStream<Result<v1::FileBytes, Status>>;
+    type DescribeRestoredStream = Streamed<v1::TabletDescription>;
+    type ReadRestoredStream = Streamed<v1::FileBytes>;
+
+    async fn describe_restored(
+        &self,
+        request: Request<v1::DescribeRestoredTablets>,
+    ) -> Result<Response<Self::DescribeRestoredStream>, Status> {
+        streamed(restored::describe(self.store.clone(), request.into_inner()))
+    }
+
+    async fn read_restored(
+        &self,
+        request: Request<v1::ReadRestoredFiles>,
+    ) -> Result<Response<Self::ReadRestoredStream>, Status> {
+        streamed(restored::read(self.store.clone(), request.into_inner()).await)
+    }
 
     async fn describe(&self, request: Request<v1::DescribeTablet>) -> Result<Response<v1::TabletDescription>, Status> {
         let meta = self.store.find(request.into_inner().tablet_id).and_then(|tablet| tablet.meta().encode());

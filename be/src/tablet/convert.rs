@@ -41,5 +41,7 @@ pub(crate) fn convert(
         let rows = files.iter().map(|file| file.rows).sum();
         rowsets.push(Rowset { from: inputs[0].from, to: inputs[inputs.len() - 1].to, rows, files, emptied: false });
     }
-    Ok(TabletMeta { schema: target.clone(), rowsets, ..meta.clone() })
+    let mut converted = TabletMeta { schema: target.clone(), rowsets, ..meta.clone() };
+    converted.provenance.iter_mut().for_each(|provenance| provenance.forget_pieces());
+    Ok(converted)
 }

@@ -7,6 +7,7 @@
 //! A file that does not check out is Corrupt; one of a newer format is refused by name. The file is only ever replaced
 //! as a whole, so a crash leaves the old content or the new.
 
+use crate::tablet::provenance::Provenance;
 pub use coffer_rowset::{DataFile, Deletion, Rowset};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -44,6 +45,9 @@ pub struct TabletMeta {
     /// Versions that compaction does not merge with later ones. Advisory: losing them only makes a backup larger.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub boundaries: Vec<u64>,
+    /// Set if a restore made the tablet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provenance: Option<Box<Provenance>>,
 }
 
 impl TabletMeta {
@@ -58,6 +62,7 @@ impl TabletMeta {
             rowsets: Vec::new(),
             deletes: Vec::new(),
             boundaries: Vec::new(),
+            provenance: None,
         }
     }
 

@@ -184,6 +184,11 @@ impl Tablet {
         (meta, Pin { tablet: Arc::clone(self), files })
     }
 
+    /// The rowsets that compaction replaced and that are still kept.
+    pub(crate) fn replaced_rowsets(&self) -> Vec<Rowset> {
+        sync::lock(&self.history).rowsets()
+    }
+
     /// A file of the tablet, also of a replaced rowset.
     pub(crate) fn find_file(&self, name: &str) -> Option<DataFile> {
         let history = sync::lock(&self.history);

@@ -12,6 +12,7 @@ use crate::tablet::layout::parse_trashed;
 use crate::tablet::store::TabletStore;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
+use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -80,6 +81,16 @@ impl TabletStore {
             self.measure_trash(disk);
         }
         outcome
+    }
+
+    /// Remove these tablets from the trash. Blocking.
+    pub(crate) fn erase_trashed(&self, ids: &[u64]) -> Result<()> {
+        let ids: HashSet<u64> = ids.iter().copied().collect();
+        for disk in self.usable_disks() {
+            let mut found = trashed(disk).into_iter().filter(|(_, _, tablet)| ids.contains(tablet));
+            found.try_for_each(|(path, _, _)| fsx::remove(&path))?;
+        }
+        Ok(())
     }
 
     pub(crate) fn measure_trash(&self, disk: &Arc<Disk>) {

@@ -1,4 +1,4 @@
-//! DropTablets: tablets move to the trash.
+//! DropTablets: tablets move to the trash, and are erased from there if asked.
 
 use super::{blocking, tablets_done};
 use crate::task::TaskContext;
@@ -9,6 +9,12 @@ use coffer_stdx::Result;
 /// Drop tablets; unknown ones are fine.
 pub async fn run(ctx: &TaskContext, work: v1::DropTablets) -> Result<Output> {
     let store = ctx.store.clone();
-    let failures = blocking(move || Ok(store.drop_tablets(&work.tablet_ids))).await?;
-    Ok(tablets_done(failures))
+    let failures = blocking(move || {
+        let failures = store.drop_tablets(&work.tablet_ids);
+        if work.erase {
+            store.erase_trashed(&work.tablet_ids)?;
+        }
+        Ok(failures)
+    });
+    Ok(tablets_done(failures.await?))
 }

@@ -34,6 +34,7 @@ pub fn stat(tablet: &Tablet) -> v1::TabletStat {
         version_count: meta.rowsets.len() as u32,
         path: tablet.dir().display().to_string(),
         bad: false,
+        source_key: meta.provenance.as_ref().and_then(|provenance| provenance.source_key),
     }
 }
 

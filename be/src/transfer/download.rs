@@ -1,106 +1,74 @@
-//! Download tablets of a snapshot: read the manifest parts, plan few long reads, write files, verify each blob, and give
-//! every tablet its new ids.
+//! Makes the tablets of a restore. Each file comes from the first source that has it: a local tablet, the tablet's peer, or the
+//! repository. Every file is checked against its hash, and a tablet whose peer fails is made again from the repository.
 //!
-//! Part by part: a part is read to its end (only then is it known to be whole), its tablets are made below
-//! `restore/<job>/<tablet>-<run>.tmp`, synced together and renamed to `restore/<job>/<tablet>`. A tablet under its own
-//! name is complete, so a repeated task takes up where the last one stopped; what it finds half-made is removed.
+//! Batch by batch, tablets are made below `restore/<job>/<tablet>-<run>.tmp`, synced together and renamed to
+//! `restore/<job>/<tablet>`. A tablet under its own name is complete, so a repeated task takes up where the last one stopped;
+//! what it finds half-made is removed.
 //!
 //! Tablets at version 1 never took a row and are in no manifest: they are made empty.
 
 use crate::snapshot::{commit, find_in};
-use crate::tablet::convert::convert;
-use crate::tablet::layout::{META, meta_file};
+use crate::tablet::layout::meta_file;
 use crate::tablet::meta::FIRST_VERSION;
-use crate::tablet::{DataFile, Deletion, Disk, Promise, Rowset, TabletMeta, TabletStore};
+use crate::tablet::{TabletMeta, TabletStore};
 use crate::task::context::TaskContext;
 use crate::transfer::limits::{
-    BYTES_PER_BATCH, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, PACKS_PER_TASK, SMALL_FETCH_BYTES,
+    BYTES_PER_BATCH, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, PACKS_PER_TASK, PEER_STREAMS,
+    SMALL_FETCH_BYTES, TINY_FETCH_BYTES, TINY_FETCH_SLOTS, TINY_FETCHES,
 };
-use crate::transfer::plan::{Fetch, Want, fetches};
+use crate::transfer::peer::{Peer, Request};
+use crate::transfer::plan::{Fetch, Want, frugal_fetches};
 use crate::transfer::receive::{Targets, receive};
+use crate::transfer::restored_meta::Wanted;
+use crate::transfer::stage::{Room, Staged, Staging};
 use crate::transfer::{RunId, blocking, open, or_cancelled, parse_tmp};
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
-use coffer_repo::{DeleteRecord, PackId, Repository, RowsetRecord, SnapshotId, TabletRecord};
+use coffer_repo::{Checksum, FileRecord, PackId, Repository, SnapshotId, TabletRecord};
 use coffer_stdx::error::Context;
-use coffer_stdx::fsx::Batch;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
-use coffer_table::Schema;
-use coffer_table::schema::RestoreSchema;
 use futures::{StreamExt, TryStreamExt, stream};
+use prost::Message;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use tokio::sync::{OnceCell, Semaphore};
 
 /// Run the task.
 pub async fn run(ctx: &TaskContext, work: v1::DownloadTablets) -> Result<Output> {
     or_cancelled(ctx, download(ctx, work)).await.map(Output::Downloaded)
 }
 
-async fn download(ctx: &TaskContext, work: v1::DownloadTablets) -> Result<v1::Downloaded> {
-    let repository = open(ctx, work.storage.as_ref(), &work.repository).await?;
-    let snapshot = SnapshotId::new(&work.label, &work.timestamp)?;
-    let (mut wanted, mut done) = Wanted::new(ctx, work.job_id, work.tablets).await?;
-    let downloader = Downloader { ctx, job: work.job_id, repository, snapshot, run: RunId::new() };
-    downloader.make_empty(&mut wanted, &mut done).await?;
-    let mut damage = None;
-    for name in &work.manifests {
-        if wanted.by_source.is_empty() {
-            break;
-        }
-        let found = match downloader.read_part(name, &mut wanted).await {
-            // The wanted tablets may all be in other parts.
-            Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
-                damage = Some(error);
-                continue;
-            }
-            found => found?,
-        };
-        for batch in batches(found) {
-            downloader.fetch(batch, &mut done).await?;
-        }
-    }
-    match wanted.by_source.into_values().flatten().min_by_key(|tablet| tablet.source_tablet_id) {
-        None => Ok(done),
-        Some(missing) => Err(damage.unwrap_or_else(|| {
-            Error::corrupt(format!(
-                "tablet {} of snapshot {} is in none of its {} manifest parts, though it has version {}",
-                missing.source_tablet_id,
-                downloader.snapshot,
-                work.manifests.len(),
-                missing.version
-            ))
-        })),
-    }
+async fn download(ctx: &TaskContext, mut work: v1::DownloadTablets) -> Result<v1::Downloaded> {
+    let (open, mut done) = unfinished(ctx, work.job_id, std::mem::take(&mut work.tablets)).await?;
+    let v1::DownloadTablets { job_id: job, same_lineage, standby, .. } = work;
+    let staging = Staging { ctx: ctx.clone(), job, run: RunId::new(), same_lineage, standby };
+    let downloader = Downloader { ctx, work, staging, repository: OnceCell::new() };
+    let (copied, mut left): (Vec<_>, Vec<_>) = open.into_iter().partition(|tablet| !tablet.peer.is_empty());
+    left.extend(downloader.copy(copied, &mut done).await?);
+    downloader.download(left, &mut done).await?;
+    Ok(done)
 }
 
-/// The tablets still to be made, by the tablet in the snapshot.
-struct Wanted {
-    by_source: HashMap<u64, Vec<v1::RestoreTablet>>,
-    empty: Vec<v1::RestoreTablet>,
-}
-
-impl Wanted {
-    /// Leave out what an earlier run finished.
-    async fn new(ctx: &TaskContext, job: u64, tablets: Vec<v1::RestoreTablet>) -> Result<(Wanted, v1::Downloaded)> {
-        let store = Arc::clone(&ctx.store);
-        blocking("restored tablets", move || {
-            let ids: HashSet<u64> = tablets.iter().map(|tablet| tablet.tablet_id).collect();
-            remove_half_made(&store, job, &ids)?;
-            let mut wanted = Wanted { by_source: HashMap::new(), empty: Vec::new() };
-            let mut done = v1::Downloaded::default();
-            for tablet in tablets {
-                match made(&store, job, &tablet)? {
-                    Some(meta) => count(&mut done, &meta),
-                    None if tablet.version <= FIRST_VERSION => wanted.empty.push(tablet),
-                    None => wanted.by_source.entry(tablet.source_tablet_id).or_default().push(tablet),
-                }
+/// The tablets that no earlier run finished, and the sums of the others.
+async fn unfinished(
+    ctx: &TaskContext,
+    job: u64,
+    tablets: Vec<v1::RestoreTablet>,
+) -> Result<(Vec<v1::RestoreTablet>, v1::Downloaded)> {
+    let store = Arc::clone(&ctx.store);
+    blocking("restored tablets", move || {
+        remove_half_made(&store, job, &tablets.iter().map(|tablet| tablet.tablet_id).collect())?;
+        let (mut open, mut done) = (Vec::new(), v1::Downloaded::default());
+        for tablet in tablets {
+            match made(&store, job, &tablet)? {
+                Some(meta) => count(&mut done, &meta),
+                None => open.push(tablet),
             }
-            Ok((wanted, done))
-        })
-        .await
-    }
+        }
+        Ok((open, done))
+    })
+    .await
 }
 
 /// Remove what earlier runs of this task left of its tablets.
@@ -122,6 +90,16 @@ fn count(done: &mut v1::Downloaded, meta: &TabletMeta) {
     done.tablets += 1;
     done.files += meta.files().count() as u64;
     done.bytes += meta.bytes();
+    let sources = done.sources.get_or_insert_default();
+    match &meta.provenance {
+        Some(provenance) => {
+            sources.downloaded += provenance.downloaded;
+            sources.peer_copied += provenance.peer_copied;
+            sources.reused += provenance.reused;
+        }
+        // An older build made it.
+        None => sources.downloaded += meta.bytes(),
+    }
 }
 
 /// The tablet, when an earlier run made it, whether or not it is in force by now.
@@ -144,10 +122,30 @@ fn made(store: &TabletStore, job: u64, tablet: &v1::RestoreTablet) -> Result<Opt
     }
 }
 
-/// A tablet to be made, and what the manifest says of it.
+/// Where the files of a tablet come from that no local tablet has.
+enum Source {
+    Repository(Arc<TabletRecord>),
+    Peer(Arc<Peer>),
+}
+
+/// A tablet whose files are known.
 struct Found {
     target: v1::RestoreTablet,
-    record: Arc<TabletRecord>,
+    wanted: Wanted,
+    source: Source,
+}
+
+impl Found {
+    fn in_repository(target: v1::RestoreTablet, record: Arc<TabletRecord>) -> Result<Found> {
+        Ok(Found { wanted: Wanted::from_record(&target, &record)?, target, source: Source::Repository(record) })
+    }
+}
+
+/// A tablet whose files are being fetched.
+struct Begun {
+    target: v1::RestoreTablet,
+    staged: Staged,
+    source: Source,
 }
 
 /// Cut what was found, so that much is kept when a later batch fails, and little is planned at once.
@@ -159,8 +157,8 @@ fn batches(found: Vec<Found>) -> Vec<Vec<Found>> {
             batches.push(Vec::new());
             (bytes, files) = (0, 0);
         }
-        bytes += tablet.record.bytes();
-        files += tablet.record.files().count();
+        bytes += tablet.wanted.meta.bytes();
+        files += tablet.wanted.meta.files().count();
         if let Some(batch) = batches.last_mut() {
             batch.push(tablet);
         }
@@ -168,83 +166,201 @@ fn batches(found: Vec<Found>) -> Vec<Vec<Found>> {
     batches
 }
 
-/// A tablet whose files are being fetched.
-struct Made {
-    root: PathBuf,
-    /// Where it is now, and where it will be.
-    tmp: PathBuf,
-    dir: PathBuf,
-    meta: TabletMeta,
-    /// The schema that its files must be rewritten for.
-    convert_to: Option<Schema>,
-    /// Room on its disk that others should not count on.
-    _promise: Promise,
+/// The reads of one batch.
+#[derive(Default)]
+struct Reads {
+    targets: Targets,
+    blobs: Vec<(PackId, Want)>,
+    /// By the name of the peer.
+    streams: BTreeMap<String, (Arc<Peer>, Vec<Request>)>,
+}
+
+impl Reads {
+    fn add(&mut self, Begun { target, staged, source }: &Begun) -> Result<()> {
+        let (dir, first) = (self.targets.dirs.len() as u32, self.targets.files.len());
+        self.targets.dirs.push(staged.tmp.clone());
+        self.targets.files.extend(staged.missing.iter().map(|file| (dir, file.name.as_str().into())));
+        let missing = (first..).zip(&staged.missing);
+        match source {
+            Source::Repository(record) => {
+                let by_name: HashMap<&str, &FileRecord> = record.files().map(|file| (&*file.name, file)).collect();
+                for (file, missing) in missing {
+                    let blob = by_name.get(&*missing.name).ok_or_else(|| Error::bug("a missing file has no blob"))?;
+                    let want = Want { offset: blob.offset, length: blob.length, checksum: blob.checksum()?, file };
+                    self.blobs.push((blob.pack_id()?, want));
+                }
+            }
+            Source::Peer(peer) => {
+                let (_, requests) = self.streams.entry(peer.name.clone()).or_insert((Arc::clone(peer), Vec::new()));
+                for (at, file) in missing {
+                    let mut request = requests.pop_if(|last| !last.is_full()).unwrap_or_default();
+                    let name = v1::ReadTabletFile { tablet_id: target.tablet_id, name: file.name.clone() };
+                    request.push(name, file.bytes, file.blake3.parse::<Checksum>()?, at);
+                    requests.push(request);
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 struct Downloader<'a> {
     ctx: &'a TaskContext,
-    job: u64,
-    repository: Repository,
-    snapshot: SnapshotId,
-    run: RunId,
+    /// Without its tablets.
+    work: v1::DownloadTablets,
+    staging: Staging,
+    /// Opened on first use, so that a task with other sources does not depend on it.
+    repository: OnceCell<Repository>,
 }
 
 impl Downloader<'_> {
-    /// Make the tablets that never took a row.
-    async fn make_empty(&self, wanted: &mut Wanted, done: &mut v1::Downloaded) -> Result<()> {
-        let record = Arc::new(TabletRecord { version: FIRST_VERSION, ..TabletRecord::default() });
-        let found = wanted.empty.drain(..).map(|target| Found { target, record: Arc::clone(&record) }).collect();
-        self.fetch(found, done).await
+    async fn repository(&self) -> Result<&Repository> {
+        self.repository.get_or_try_init(|| open(self.ctx, self.work.storage.as_ref(), &self.work.repository)).await
     }
 
-    /// What a manifest part says of wanted tablets; the part is read to its end and verified.
-    async fn read_part(&self, name: &str, wanted: &mut Wanted) -> Result<Vec<Found>> {
-        let mut reader = self.repository.manifest(&self.snapshot, name).await?;
-        let (mut records, mut found) = (BTreeMap::new(), Vec::new());
-        while let Some(record) = reader.next().await? {
-            if wanted.by_source.contains_key(&record.tablet_id) {
-                records.insert(record.tablet_id, Arc::new(record));
+    /// Makes tablets as their peers have them. Returns those whose peer failed.
+    async fn copy(&self, tablets: Vec<v1::RestoreTablet>, done: &mut v1::Downloaded) -> Result<Vec<v1::RestoreTablet>> {
+        let mut by_peer: BTreeMap<String, Vec<v1::RestoreTablet>> = BTreeMap::new();
+        tablets.into_iter().for_each(|tablet| by_peer.entry(tablet.peer.clone()).or_default().push(tablet));
+        let asked = stream::iter(by_peer).map(|(address, tablets)| self.ask(address, tablets));
+        let (found, failed): (Vec<_>, Vec<_>) = asked.buffer_unordered(PEER_STREAMS).unzip().await;
+        let mut failed = failed.concat();
+        failed.extend(self.make(found.into_iter().flatten().collect(), done).await?);
+        Ok(failed)
+    }
+
+    /// The tablets that a peer describes, and the others.
+    async fn ask(&self, address: String, tablets: Vec<v1::RestoreTablet>) -> (Vec<Found>, Vec<v1::RestoreTablet>) {
+        let describe = async {
+            let peer = Peer::connect(&address, self.work.job_id)?;
+            let metas = peer.describe(tablets.iter().map(|tablet| tablet.tablet_id).collect()).await?;
+            Ok((Arc::new(peer), metas))
+        };
+        let Ok((peer, mut metas)) = describe.await.inspect_err(|error| peer_failed(&address, error)) else {
+            return (Vec::new(), tablets);
+        };
+        let (mut found, mut failed) = (Vec::new(), Vec::new());
+        for target in tablets {
+            let meta = metas.remove(&target.tablet_id);
+            let meta = meta.ok_or_else(|| Error::not_found(format!("it has no tablet {}", target.tablet_id)));
+            match meta.and_then(|meta| Wanted::from_peer(&target, meta)) {
+                Ok(wanted) => found.push(Found { target, wanted, source: Source::Peer(Arc::clone(&peer)) }),
+                Err(error) => {
+                    peer_failed(&address, &error);
+                    failed.push(target);
+                }
             }
         }
-        for (tablet, record) in records {
-            let targets = wanted.by_source.remove(&tablet).unwrap_or_default();
-            found.extend(targets.into_iter().map(|target| Found { target, record: Arc::clone(&record) }));
-        }
-        Ok(found)
+        (found, failed)
     }
 
-    /// Fetch all files of these tablets, then put their metas beside them and give them their names.
-    async fn fetch(&self, found: Vec<Found>, done: &mut v1::Downloaded) -> Result<()> {
-        if found.is_empty() {
-            return Ok(());
+    /// Makes tablets as the snapshot has them.
+    async fn download(&self, tablets: Vec<v1::RestoreTablet>, done: &mut v1::Downloaded) -> Result<()> {
+        let mut found = Vec::new();
+        let mut unknown: HashMap<u64, Vec<v1::RestoreTablet>> = HashMap::new();
+        for target in tablets {
+            let record = if target.version <= FIRST_VERSION {
+                TabletRecord { version: FIRST_VERSION, ..TabletRecord::default() }
+            } else if target.record.is_empty() {
+                unknown.entry(target.source_tablet_id).or_default().push(target);
+                continue;
+            } else {
+                TabletRecord::decode(target.record.clone())
+                    .map_err(|error| Error::bug(format!("record of the task: {error}")))?
+            };
+            found.push(Found::in_repository(target, Arc::new(record))?);
         }
-        let (made, targets, plan) = self.plan(found).await?;
-        let (bytes, files) = made
-            .iter()
-            .fold((0, 0), |(bytes, files), made| (bytes + made.meta.bytes(), files + made.meta.files().count() as u64));
-        self.ctx.progress.add_total(bytes, files);
-        let targets = Arc::new(targets);
-        let at_once = if bytes < plan.len() as u64 * SMALL_FETCH_BYTES { FETCHES } else { PACKS_PER_TASK };
-        stream::iter(plan)
-            .map(|fetch| async {
-                // The semaphore is never closed.
-                let _slot = FETCH_SLOTS.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
-                self.receive(fetch, &targets).await
+        self.make(found, done).await?;
+        let snapshot = SnapshotId::new(&self.work.label, &self.work.timestamp)?;
+        let mut damage = None;
+        for name in &self.work.manifests {
+            if unknown.is_empty() {
+                break;
+            }
+            let mut found = Vec::new();
+            match read_part(self.repository().await?, &snapshot, name, &unknown).await {
+                // The wanted tablets may all be in other parts.
+                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => damage = Some(error),
+                records => {
+                    for record in records? {
+                        for target in unknown.remove(&record.tablet_id).unwrap_or_default() {
+                            found.push(Found::in_repository(target, Arc::clone(&record))?);
+                        }
+                    }
+                }
+            }
+            self.make(found, done).await?;
+        }
+        match unknown.into_values().flatten().min_by_key(|tablet| tablet.source_tablet_id) {
+            None => Ok(()),
+            Some(missing) => Err(damage.unwrap_or_else(|| {
+                Error::corrupt(format!(
+                    "tablet {} of snapshot {snapshot} is in none of its {} manifest parts, though it has version {}",
+                    missing.source_tablet_id,
+                    self.work.manifests.len(),
+                    missing.version
+                ))
+            })),
+        }
+    }
+
+    /// Completes these tablets durably. Returns those whose peer failed.
+    async fn make(&self, found: Vec<Found>, done: &mut v1::Downloaded) -> Result<Vec<v1::RestoreTablet>> {
+        let mut left = Vec::new();
+        for batch in batches(found) {
+            let begun = self.begin(batch).await?;
+            let mut reads = Reads::default();
+            begun.iter().try_for_each(|tablet| reads.add(tablet))?;
+            let targets = Arc::new(reads.targets);
+            self.read_blobs(&reads.blobs, &targets).await?;
+            let failed = self.read_streams(reads.streams.into_values().collect(), &targets).await;
+            let (failed, complete): (Vec<Begun>, Vec<Begun>) =
+                begun.into_iter().partition(|tablet| failed.contains(&tablet.target.tablet_id));
+            left.extend(failed.iter().map(|tablet| tablet.target.clone()));
+            for meta in self.finish(complete, failed).await? {
+                count(done, &meta);
+            }
+        }
+        Ok(left)
+    }
+
+    /// Makes the directories, with the files that are here already.
+    async fn begin(&self, batch: Vec<Found>) -> Result<Vec<Begun>> {
+        let store = Arc::clone(&self.ctx.store);
+        let room = Arc::new(Mutex::new(blocking("disk space", move || Ok(Room::new(&store))).await?));
+        let begin = |Found { target, wanted, source }| {
+            let (staging, room) = (self.staging.clone(), Arc::clone(&room));
+            blocking("restored directory", move || {
+                let staged = staging.begin(&target, wanted, &room)?;
+                let (bytes, files) = (staged.meta.bytes(), staged.meta.files().count() as u64);
+                staging.ctx.progress.add_total(bytes, files);
+                staging.ctx.progress.add(bytes - staged.missing_bytes, files - staged.missing.len() as u64);
+                Ok(Begun { target, staged, source })
             })
-            .buffer_unordered(at_once)
-            .try_collect::<()>()
-            .await?;
-        for Made { meta, .. } in &made {
-            count(done, meta);
-            tracing::debug!(tablet = meta.tablet_id, "the files of a tablet are here");
-        }
-        self.finish(made).await
+        };
+        stream::iter(batch).map(begin).buffered(LOCAL_CHECKS).try_collect().await
+    }
+
+    async fn read_blobs(&self, blobs: &[(PackId, Want)], targets: &Arc<Targets>) -> Result<()> {
+        let length = |fetch: &Fetch| fetch.range.end - fetch.range.start;
+        let (tiny, others): (Vec<Fetch>, Vec<Fetch>) =
+            frugal_fetches(blobs).into_iter().partition(|fetch| length(fetch) <= TINY_FETCH_BYTES);
+        let bytes = others.iter().map(length).fold(0, u64::saturating_add);
+        let at_once = if bytes < others.len() as u64 * SMALL_FETCH_BYTES { FETCHES } else { PACKS_PER_TASK };
+        let all = |fetches: Vec<Fetch>, slots: &'static Semaphore, at_once| {
+            let reads = stream::iter(fetches).map(move |fetch| self.read_range(fetch, slots, targets));
+            reads.buffer_unordered(at_once).try_collect::<()>()
+        };
+        futures::try_join!(all(others, &FETCH_SLOTS, at_once), all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES)).map(drop)
     }
 
     /// A read of an encrypted pack also fails on damage between the wanted blobs, so it is repeated without the gaps.
-    async fn receive(&self, fetch: Fetch, targets: &Arc<Targets>) -> Result<()> {
-        let read = |fetch| receive(&self.repository, fetch, Arc::clone(targets), self.ctx.progress.clone());
-        let runs = if self.repository.is_encrypted() { fetch.without_gaps() } else { Vec::new() };
+    async fn read_range(&self, fetch: Fetch, slots: &Semaphore, targets: &Arc<Targets>) -> Result<()> {
+        let repository = self.repository().await?;
+        // The semaphore is never closed.
+        let _slot = slots.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
+        let read = |fetch| receive(repository, fetch, Arc::clone(targets), self.ctx.progress.clone());
+        let runs = if repository.is_encrypted() { fetch.without_gaps() } else { Vec::new() };
         match read(fetch).await {
             Err(error) if error.kind() == ErrorKind::Corrupt && runs.len() > 1 => {
                 for run in runs {
@@ -256,173 +372,65 @@ impl Downloader<'_> {
         }
     }
 
-    /// Choose a disk for each tablet, make its directory, and plan all reads.
-    async fn plan(&self, found: Vec<Found>) -> Result<(Vec<Made>, Targets, Vec<Fetch>)> {
-        let (store, job, ctx, run) = (Arc::clone(&self.ctx.store), self.job, self.ctx.clone(), self.run.clone());
-        let plan = move || {
-            let (mut made, mut targets, mut wants) = (Vec::new(), Targets::default(), Vec::new());
-            let mut placing = Placing { room: Room::new(&store), job, run };
-            for Found { target, record } in found {
-                ctx.check()?;
-                let tablet = placing.start(&target, &record)?;
-                targets.dirs.push(tablet.tmp.clone());
-                for file in record.files() {
-                    let want = Want {
-                        offset: file.offset,
-                        length: file.length,
-                        checksum: file.checksum()?,
-                        file: targets.files.len(),
-                    };
-                    wants.push((file.pack_id()?, want));
-                    targets.files.push((targets.dirs.len() as u32 - 1, file.name.as_str().into()));
-                }
-                made.push(tablet);
-            }
-            Ok::<(Vec<Made>, Targets, Vec<(PackId, Want)>), Error>((made, targets, wants))
+    /// Returns the tablets with a file in a stream that failed.
+    async fn read_streams(&self, by_peer: Vec<(Arc<Peer>, Vec<Request>)>, targets: &Arc<Targets>) -> HashSet<u64> {
+        let mut streams = Vec::new();
+        for (peer, requests) in by_peer {
+            streams.extend(requests.into_iter().enumerate().map(|(turn, request)| (turn, Arc::clone(&peer), request)));
+        }
+        // Peers take turns, so that all of them send at once.
+        streams.sort_by_key(|(turn, ..)| *turn);
+        let read = |(_, peer, request): (usize, Arc<Peer>, Request)| async move {
+            let Err(error) = peer.fetch(&request, Arc::clone(targets), self.ctx.progress.clone()).await else {
+                return Vec::new();
+            };
+            peer_failed(&peer.name, &error);
+            request.files.iter().map(|file| file.tablet_id).collect()
         };
-        let (made, targets, wants) = blocking("restore plan", plan).await?;
-        Ok((made, targets, fetches(wants)))
+        stream::iter(streams).map(read).buffer_unordered(PEER_STREAMS).concat().await.into_iter().collect()
     }
 
-    async fn finish(&self, mut made: Vec<Made>) -> Result<()> {
-        let ctx = self.ctx.clone();
-        let batches = blocking("restored metas", move || {
-            let mut batches: BTreeMap<PathBuf, Batch> = BTreeMap::new();
-            for Made { root, tmp, dir, meta, convert_to, .. } in &mut made {
-                if let Some(schema) = convert_to {
-                    let converted = convert(tmp, meta, schema, || ctx.check());
-                    *meta =
-                        converted.context(|| format!("rewrite tablet {} for the existing table", meta.tablet_id))?;
-                }
-                let path = meta_file(tmp);
-                fs::write(&path, meta.encode()?).context(|| format!("write {}", path.display()))?;
-                batches.entry(root.clone()).or_default().rename(tmp, dir);
+    /// Gives the `complete` tablets their names, and removes the `failed` ones.
+    async fn finish(&self, complete: Vec<Begun>, failed: Vec<Begun>) -> Result<Vec<TabletMeta>> {
+        let staging = self.staging.clone();
+        let finished = blocking("restored metas", move || {
+            failed.iter().try_for_each(|tablet| fsx::remove(&tablet.staged.tmp))?;
+            let (mut batches, mut metas) = (BTreeMap::new(), Vec::new());
+            for Begun { mut staged, source, .. } in complete {
+                let (fetched, reused) = (staged.missing_bytes, staged.meta.bytes() - staged.missing_bytes);
+                let provenance = staged.meta.provenance.get_or_insert_default();
+                provenance.reused = reused;
+                (provenance.downloaded, provenance.peer_copied) = match source {
+                    Source::Repository(_) => (fetched, 0),
+                    Source::Peer(_) => (0, fetched),
+                };
+                staging.finish(&mut staged, &mut batches)?;
+                metas.push(staged.meta);
             }
-            Ok(batches)
+            Ok((batches, metas))
         });
-        commit(batches.await?).await
+        let (batches, metas) = finished.await?;
+        commit(batches).await.map(|()| metas)
     }
 }
 
-/// Space on the disks, less what this batch has planned and not written yet; and what others had promised to write before it.
-struct Room {
-    disks: Vec<(Arc<Disk>, u64, u64)>,
+fn peer_failed(peer: &str, error: &Error) {
+    tracing::warn!(peer, %error, "cannot copy from another replica; reading the repository instead");
 }
 
-impl Room {
-    fn new(store: &TabletStore) -> Room {
-        Room { disks: store.usable_disks().map(|disk| (disk.clone(), disk.room(), disk.promised_bytes())).collect() }
-    }
-
-    /// The disk with the most space left, if `bytes` fit. What other batches have promised to write counts where there is a
-    /// choice; it is no reason to refuse, as some of it may be written by now.
-    fn take(&mut self, bytes: u64) -> Result<(Arc<Disk>, Promise)> {
-        let best =
-            |(_, left, promised): &&mut (Arc<Disk>, u64, u64)| (*left >= bytes, left.saturating_sub(*promised), *left);
-        let Some((disk, left, _)) = self.disks.iter_mut().max_by_key(best) else {
-            return Err(Error::unavailable("no data directory of this backend works"));
-        };
-        if *left < bytes {
-            let root = disk.root().display();
-            return Err(Error::no_space(format!(
-                "{bytes} bytes are needed, {root} has {left} left: free or add space"
-            )));
-        }
-        *left -= bytes;
-        Ok((disk.clone(), disk.promise(bytes)))
-    }
-}
-
-/// Gives tablets a place.
-struct Placing {
-    room: Room,
-    job: u64,
-    run: RunId,
-}
-
-impl Placing {
-    /// Check what the manifest says of a tablet and make an empty directory for it.
-    fn start(&mut self, target: &v1::RestoreTablet, record: &TabletRecord) -> Result<Made> {
-        let of = || format!("tablet {} of the snapshot, restored as {}", target.source_tablet_id, target.tablet_id);
-        let schema = serde_json::from_str(&target.schema);
-        let (schema, convert_to) = match schema.map_err(|error| Error::bug(format!("schema of the task: {error}")))? {
-            RestoreSchema::Unchanged(schema) => (schema, None),
-            RestoreSchema::Converted { from, to } => (from, Some(to)),
-        };
-        let meta = new_meta(target, schema, record).context(of)?;
-        let (disk, promise) = self.room.take(meta.bytes()).context(of)?;
-        let dir = disk.layout().restore_tablet(self.job, target.tablet_id);
-        let tmp = self.run.tmp(&dir);
-        fs::create_dir(&tmp).context(|| format!("create directory {}", tmp.display()))?;
-        Ok(Made { root: disk.root().to_owned(), tmp, dir, meta, convert_to, _promise: promise })
-    }
-}
-
-/// The meta of the restored tablet: new ids, the rowsets as they were.
-pub(super) fn new_meta(target: &v1::RestoreTablet, schema: Schema, record: &TabletRecord) -> Result<TabletMeta> {
-    if record.version != target.version {
-        return Err(Error::corrupt(format!(
-            "its manifest has version {}, but its partition was backed up at version {}",
-            record.version, target.version
-        )));
-    }
-    let meta = TabletMeta {
-        tablet_id: target.tablet_id,
-        table_id: target.table_id,
-        partition_id: target.partition_id,
-        schema,
-        version: target.version,
-        rowsets: record.rowsets.iter().map(rowset).collect::<Result<_>>()?,
-        deletes: record.deletes.iter().map(deletion).collect::<Result<_>>()?,
-        boundaries: Vec::new(),
-    };
-    meta.check()?;
-    Ok(meta)
-}
-
-fn deletion(record: &DeleteRecord) -> Result<Deletion> {
-    let predicate = serde_json::from_str(&record.predicate).map_err(|error| {
-        Error::corrupt(format!("the conditions of a DELETE in its manifest cannot be read: {error}"))
-    })?;
-    Ok(Deletion { version: record.version, predicate })
-}
-
-fn rowset(record: &RowsetRecord) -> Result<Rowset> {
-    let file = |file: &coffer_repo::FileRecord| -> Result<DataFile> {
-        check_file_name(&file.name)?;
-        let blake3 = file.checksum()?.to_string();
-        Ok(DataFile { name: file.name.clone(), bytes: file.length, rows: file.rows, blake3 })
-    };
-    Ok(Rowset {
-        from: record.start_version,
-        to: record.end_version,
-        rows: record.rows,
-        files: record.files.iter().map(file).collect::<Result<_>>()?,
-        // Nobody asks a restored tablet for a version before the one it was restored at.
-        emptied: false,
-    })
-}
-
-/// A manifest comes from outside: its names must stay in the tablet's directory and not hide its meta.
-fn check_file_name(name: &str) -> Result<()> {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-    if name != META && !name.starts_with('.') && (1..=200).contains(&name.len()) && name.bytes().all(plain) {
-        return Ok(());
-    }
-    Err(Error::corrupt(format!("its manifest has a file named '{}', which no tablet has", name.escape_debug())))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn file_names_stay_in_the_directory() {
-        for name in ["a.parquet", "0_1-x.parquet"] {
-            check_file_name(name).unwrap();
-        }
-        for name in ["", "meta", "..", ".hidden", "a/b", "/etc/x", "a\0", "ä", &"x".repeat(201)] {
-            assert!(check_file_name(name).is_err(), "{name}");
+/// The records of `wanted` tablets in a manifest part, which is read to its end and verified.
+async fn read_part(
+    repository: &Repository,
+    snapshot: &SnapshotId,
+    name: &str,
+    wanted: &HashMap<u64, Vec<v1::RestoreTablet>>,
+) -> Result<Vec<Arc<TabletRecord>>> {
+    let mut reader = repository.manifest(snapshot, name).await?;
+    let mut records = Vec::new();
+    while let Some(record) = reader.next().await? {
+        if wanted.contains_key(&record.tablet_id) {
+            records.push(Arc::new(record));
         }
     }
+    Ok(records)
 }

@@ -8,16 +8,22 @@ mod base;
 pub mod download;
 pub mod estimate;
 mod limits;
+mod local;
 mod notes;
+mod peer;
 pub mod plan;
 pub mod prepare;
 mod receive;
+mod restored_meta;
 mod source;
+mod stage;
+mod substitute;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 pub mod upload;
+mod verified;
 pub mod verify;
 
 use crate::snapshot::RunId;

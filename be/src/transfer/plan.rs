@@ -1,7 +1,6 @@
 //! What to read of which pack, and which file each byte goes to: pure.
 //!
-//! Blobs of one pack are sorted by offset and read together as long as the gap between them is small: an unwanted
-//! megabyte costs less than another request. A run is cut at [`MAX_FETCH_BYTES`], so that several connections share a
+//! Blobs of one pack are sorted by offset and read together as long as the gap between them is small. A run is cut at [`MAX_FETCH_BYTES`], so that several connections share a
 //! large pack; a blob is never cut, because its BLAKE3 is computed as it streams by.
 
 use coffer_repo::{Checksum, PackId};
@@ -12,6 +11,13 @@ use std::ops::Range;
 pub const MAX_GAP_BYTES: u64 = 1 << 20;
 /// A run is not made longer than this, unless it is one blob.
 pub const MAX_FETCH_BYTES: u64 = 64 << 20;
+
+/// A restore reads one unwanted byte for this many wanted ones, to save requests.
+const WANTED_PER_WASTED_BYTE: u64 = 32;
+/// A plan with more requests than this also reads across gaps of up to [`REQUEST_BYTES`], whatever that wastes.
+const MANY_REQUESTS: usize = 256;
+/// About the bytes that take as long as one more request.
+const REQUEST_BYTES: u64 = 64 << 10;
 
 /// A blob somebody needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +53,25 @@ impl Fetch {
 /// All reads for `wants`, pack by pack.
 pub fn fetches(wants: impl IntoIterator<Item = (PackId, Want)>) -> Vec<Fetch> {
     joined(wants, MAX_GAP_BYTES)
+}
+
+/// Like [`fetches`], but bridges only the smallest gaps: other backends read the bytes in between.
+pub(super) fn frugal_fetches(wants: &[(PackId, Want)]) -> Vec<Fetch> {
+    let exact = joined(wants.iter().copied(), 0);
+    let neighbours = exact.windows(2).filter(|pair| pair[0].pack == pair[1].pack);
+    let gaps = neighbours.filter_map(|pair| pair[1].range.start.checked_sub(pair[0].range.end));
+    let mut gaps: Vec<u64> = gaps.filter(|gap| (1..=MAX_GAP_BYTES).contains(gap)).collect();
+    gaps.sort_unstable();
+    let wanted = exact.iter().map(|fetch| fetch.range.end - fetch.range.start).fold(0, u64::saturating_add);
+    let (mut max_gap, mut wasted, mut requests) = (0, 0, exact.len());
+    for equal in gaps.chunk_by(|one, next| one == next) {
+        wasted += equal.iter().sum::<u64>();
+        if wasted > wanted / WANTED_PER_WASTED_BYTE && (requests <= MANY_REQUESTS || equal[0] > REQUEST_BYTES) {
+            break;
+        }
+        (max_gap, requests) = (equal[0], requests - equal.len());
+    }
+    joined(wants.iter().copied(), max_gap)
 }
 
 fn joined(wants: impl IntoIterator<Item = (PackId, Want)>, max_gap: u64) -> Vec<Fetch> {
@@ -112,6 +137,19 @@ mod tests {
         let wants = [(one, want(0, half, 0)), (one, want(half, half, 1)), (one, want(2 * half, 9 * half, 2))];
         assert_eq!(shape(&fetches(wants)), [(0..2 * half, vec![0, 1]), (2 * half..11 * half, vec![2])]);
         assert_eq!(fetches([(one, want(0, 1, 0)), (two, want(1, 1, 1))]).len(), 2);
+    }
+
+    #[test]
+    fn a_restore_reads_gaps_only_within_its_budget_or_to_save_many_requests() {
+        let pack = PackId::random(PackPrefix::random(), 0);
+        let requests = |count: u64, length: u64, gap: u64| {
+            let wants: Vec<_> = (0..count).map(|n| (pack, want(n * (length + gap), length, n as usize))).collect();
+            frugal_fetches(&wants).len()
+        };
+        assert_eq!(requests(10, 1_000, 30), 1);
+        assert_eq!(requests(10, 1_000, 2_000), 10);
+        assert_eq!(requests(500, 1_000, 2_000), 1);
+        assert_eq!(requests(500, 1_000, REQUEST_BYTES + 1), 500);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! One ranged read of a pack becomes files: blobs are cut out as they stream by, hashed and written, in a blocking
+//! A range of a pack, or a stream from a peer, becomes files: blobs are cut out as they stream by, hashed and written, in a blocking
 //! thread that the network feeds through a short queue.
 //!
 //! A blob whose BLAKE3 is not the manifest's is Corrupt, by pack and offset; its file is below `.tmp` and goes away.
@@ -10,11 +10,11 @@ use bytes::Bytes;
 use coffer_repo::{Checksum, Repository};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
-use futures::TryStreamExt;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
@@ -41,33 +41,20 @@ pub(super) async fn receive(
     targets: Arc<Targets>,
     progress: ProgressSink,
 ) -> Result<()> {
-    let pack = repository.layout().pack(&fetch.pack);
-    let (sender, receiver) = mpsc::channel(FETCH_QUEUE);
-    let (id, range) = (fetch.pack, fetch.range.clone());
-    let sink = Sink::new(fetch, pack.clone(), targets, progress);
-    let writing = tokio::task::spawn_blocking(move || sink.run(receiver));
-    let sent = async {
-        if range.is_empty() {
-            return Ok(());
-        }
-        let mut body = repository.read_pack(&id, range).await?;
-        while let Some(chunk) = body.try_next().await.context(|| format!("read pack '{pack}'"))? {
-            if sender.send(chunk).await.is_err() {
-                // The writer ended early and says why.
-                break;
-            }
-        }
-        Ok(())
+    let Fetch { pack, range, wants } = fetch;
+    let name = format!("pack '{}'", repository.layout().pack(&pack));
+    let sink = Sink::new(name.clone(), range.start, wants, targets, progress);
+    if range.is_empty() {
+        return sink.fill(stream::empty()).await;
     }
-    .await;
-    drop(sender);
-    let written = writing.await.map_err(|error| Error::bug(format!("write blobs of '{pack}': {error}")))?;
-    // When the network failed the writer only saw too few bytes.
-    sent.and(written)
+    let body = repository.read_pack(&pack, range).await?;
+    sink.fill(body.map(|chunk| chunk.context(|| format!("read {name}")))).await
 }
 
-struct Sink {
-    pack: String,
+/// Cuts a stream of bytes into files.
+pub(super) struct Sink {
+    /// Where the bytes come from, for errors.
+    source: String,
     targets: Arc<Targets>,
     progress: ProgressSink,
     /// Offset of the next byte.
@@ -87,8 +74,37 @@ struct Blob {
 }
 
 impl Sink {
-    fn new(fetch: Fetch, pack: String, targets: Arc<Targets>, progress: ProgressSink) -> Sink {
-        Sink { pack, targets, progress, at: fetch.range.start, wants: fetch.wants.into(), open: None }
+    /// For a stream whose first byte has the offset `at`.
+    pub(super) fn new(
+        source: String,
+        at: u64,
+        wants: Vec<Want>,
+        targets: Arc<Targets>,
+        progress: ProgressSink,
+    ) -> Sink {
+        Sink { source, targets, progress, at, wants: wants.into(), open: None }
+    }
+
+    /// Write and verify all blobs. Nothing is being written any more when it returns.
+    pub(super) async fn fill(self, body: impl Stream<Item = Result<Bytes>>) -> Result<()> {
+        let (sender, receiver) = mpsc::channel(FETCH_QUEUE);
+        let source = self.source.clone();
+        let writing = tokio::task::spawn_blocking(move || self.run(receiver));
+        let sent = async {
+            let mut body = std::pin::pin!(body);
+            while let Some(chunk) = body.try_next().await? {
+                if sender.send(chunk).await.is_err() {
+                    // The writer ended early and says why.
+                    break;
+                }
+            }
+            Ok(())
+        }
+        .await;
+        drop(sender);
+        let written = writing.await.map_err(|error| Error::bug(format!("write blobs of {source}: {error}")))?;
+        // When the network failed the writer only saw too few bytes.
+        sent.and(written)
     }
 
     fn run(mut self, mut chunks: mpsc::Receiver<Bytes>) -> Result<()> {
@@ -104,8 +120,8 @@ impl Sink {
         match self.open.as_ref().map(|blob| &blob.wants[0]).or(self.wants.front()) {
             None => Ok(()),
             Some(want) => Err(Error::corrupt(format!(
-                "pack '{}' ends at offset {}, within or before the blob at offset {}: it was cut",
-                self.pack, self.at, want.offset
+                "{} ends at offset {}, within or before the blob at offset {}: it was cut",
+                self.source, self.at, want.offset
             ))),
         }
     }
@@ -144,7 +160,7 @@ impl Sink {
             }
             let create = |want: &Want| {
                 let path = self.targets.path(want.file);
-                let file = File::create(&path).context(|| format!("create {}", path.display()))?;
+                let file = create_anew(&path).context(|| format!("create {}", path.display()))?;
                 Ok((file, path))
             };
             let files = wants.iter().map(create).collect::<Result<_>>()?;
@@ -164,13 +180,24 @@ impl Sink {
         for want in &blob.wants {
             if want.checksum != found {
                 return Err(Error::corrupt(format!(
-                    "pack '{}': the blob of {} bytes at offset {} has BLAKE3 {found}, but the manifest says {}",
-                    self.pack, want.length, want.offset, want.checksum
+                    "{}: the blob of {} bytes at offset {} has BLAKE3 {found}, but the manifest says {}",
+                    self.source, want.length, want.offset, want.checksum
                 )));
             }
         }
         self.progress.add(0, blob.wants.len() as u64);
         Ok(())
+    }
+}
+
+/// Never truncates: an existing name might be a hard link to a file of another tablet.
+fn create_anew(path: &Path) -> std::io::Result<File> {
+    match File::create_new(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
+            std::fs::remove_file(path)?;
+            File::create_new(path)
+        }
+        created => created,
     }
 }
 
@@ -237,7 +264,7 @@ mod tests {
             let fetch = plan[0].clone();
             let content = bytes(fetch.range.start, fetch.range.end - fetch.range.start);
             let (targets, progress) = (Arc::new(targets), ProgressSink::default());
-            let mut sink = Sink::new(fetch, "p".to_owned(), targets, progress.clone());
+            let mut sink = Sink::new("p".to_owned(), fetch.range.start, fetch.wants, targets, progress.clone());
             sink.next_blob().unwrap();
             for part in content.chunks(chunk) {
                 sink.push(part).unwrap();

@@ -1,6 +1,6 @@
 //! The conversions between tablet metas and manifest records, for tests in other modules.
 
-use super::{download, source};
+use super::{restored_meta, source};
 use crate::tablet::TabletMeta;
 use coffer_proto::v1;
 use coffer_repo::TabletRecord;
@@ -15,5 +15,5 @@ pub(crate) fn record_of(meta: &TabletMeta) -> TabletRecord {
 pub(crate) fn meta_of(record: &TabletRecord, schema: &Schema) -> TabletMeta {
     let TabletRecord { tablet_id, table_id, partition_id, version, .. } = *record;
     let target = v1::RestoreTablet { tablet_id, table_id, partition_id, version, ..Default::default() };
-    download::new_meta(&target, schema.clone(), record).unwrap()
+    restored_meta::new_meta(&target, schema.clone(), record).unwrap()
 }

@@ -1,6 +1,8 @@
 //! From tablets to a repository and back, through every task of a backup and a restore, on a local store: the whole path,
 //! each step repeated, damage on both sides, and what is missing.
 
+mod sources;
+
 use crate::config::Config;
 use crate::snapshot;
 use crate::snapshot::bundle::{TabletSnapshot, bundles};
@@ -125,7 +127,7 @@ impl Backend {
     }
 
     /// Restore tablets as `id + 100`.
-    async fn download(&self, manifest: &str, tablets: &[(u64, u64)]) -> Result<v1::Downloaded> {
+    fn download_work(&self, manifest: &str, tablets: &[(u64, u64)]) -> v1::DownloadTablets {
         let tablet = |(id, version): &(u64, u64)| v1::RestoreTablet {
             source_tablet_id: *id,
             tablet_id: id + 100,
@@ -133,8 +135,9 @@ impl Backend {
             partition_id: 8,
             version: *version,
             schema: serde_json::to_string(&schema()).unwrap(),
+            ..v1::RestoreTablet::default()
         };
-        let work = v1::DownloadTablets {
+        v1::DownloadTablets {
             job_id: RESTORE,
             storage: Some(self.storage()),
             repository: NAME.to_owned(),
@@ -142,7 +145,15 @@ impl Backend {
             timestamp: TIME.to_owned(),
             manifests: vec![manifest.to_owned()],
             tablets: tablets.iter().map(tablet).collect(),
-        };
+            ..v1::DownloadTablets::default()
+        }
+    }
+
+    async fn download(&self, manifest: &str, tablets: &[(u64, u64)]) -> Result<v1::Downloaded> {
+        self.run_download(self.download_work(manifest, tablets)).await
+    }
+
+    async fn run_download(&self, work: v1::DownloadTablets) -> Result<v1::Downloaded> {
         match download::run(&self.ctx, work).await? {
             Output::Downloaded(downloaded) => Ok(downloaded),
             other => panic!("{other:?}"),

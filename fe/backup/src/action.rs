@@ -1,7 +1,7 @@
 //! The closed list of what a job may ask for, and of what comes back.
 
 use crate::verify_state::Listing;
-use coffer_fe_meta::catalog::job::ManifestPart;
+use coffer_fe_meta::catalog::job::{ManifestPart, RestoredBytes};
 use coffer_fe_meta::catalog::verify::VerifyResult;
 use coffer_fe_meta::command::{Command, Counts};
 use coffer_proto::ids::{BackendId, JobId, TabletId};
@@ -126,8 +126,10 @@ pub enum Fact {
     Uploaded(ManifestPart),
     /// The file name of `__meta`.
     Meta(String),
-    /// Bytes of a download.
+    /// Bytes of a download by a backend that knows no other source than the repository.
     Downloaded(u64),
+    /// Bytes of a download, by source.
+    Restored(RestoredBytes),
     /// The packs to verify.
     Listed(Listing),
     /// The ids of the packs that failed their check.

@@ -75,6 +75,7 @@ pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shut
         board: jobs.board.clone(),
         lease_attempts: jobs.lease_attempts.clone(),
         contents: Contents::default(),
+        placement: Arc::default(),
         leasing: Arc::default(),
         verification: Arc::default(),
         clock: scheduler::clock::Clock::start(),

@@ -2,9 +2,12 @@
 //!
 //! A function of the record alone, so that every leader numbers the tasks alike. What moves from a lost backend to others
 //! gets new numbers at the end; the tasks of the lost one keep theirs and are void.
+//!
+//! With a transfer plan, the tasks of the replicas that read the repository come first. A task waits only for lower numbers,
+//! so tasks never wait for each other.
 
 use coffer_fe_meta::catalog::job::RestoreJob;
-use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table};
+use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table, Tablet};
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,6 +37,10 @@ pub(super) struct Placement {
     pub(super) by_backend: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
     /// Every backend that will hold a replica, with or without files.
     pub(super) homes: BTreeSet<BackendId>,
+    /// The tasks that restore each tablet, without void ones. Empty without a transfer plan.
+    holders: HashMap<TabletId, Vec<u32>>,
+    /// For each task, the distinct values of `holders` among its tablets.
+    overlaps: Vec<BTreeSet<Vec<u32>>>,
 }
 
 /// A tablet with files: id, version, estimated bytes of its schema.
@@ -41,21 +48,27 @@ type Filled = (TabletId, u64, usize);
 
 /// The download tasks of a job; their position, from 1, is their number.
 pub fn parts(job: &RestoreJob) -> Vec<Part> {
-    let mut first: BTreeMap<BackendId, Vec<Filled>> = BTreeMap::new();
-    for (tablet, filled) in filled(job) {
-        for backend in &tablet.replicas {
-            first.entry(*backend).or_default().push(filled);
+    let mut first: BTreeMap<(bool, BackendId), Vec<Filled>> = BTreeMap::new();
+    for (position, tablet, filled) in filled(job) {
+        let reader = job
+            .options
+            .transfer
+            .as_ref()
+            .map(|plan| plan.readers.get(position).map_or(position / DOWNLOAD_BATCH, |reader| *reader as usize));
+        for (at, backend) in tablet.replicas.iter().enumerate() {
+            let copies = reader.is_some_and(|reader| reader % tablet.replicas.len() != at);
+            first.entry((copies, *backend)).or_default().push(filled);
         }
     }
     let lost_after = |moves: usize, backend| job.moves[moves..].iter().any(|moved| moved.from == backend);
     let mut parts = Vec::new();
-    for (backend, tablets) in first {
+    for ((_, backend), tablets) in first {
         cut(backend, tablets, lost_after(0, backend), &mut parts);
     }
     if job.moves.is_empty() {
         return parts;
     }
-    let known: HashMap<TabletId, Filled> = filled(job).map(|(tablet, filled)| (tablet.id, filled)).collect();
+    let known: HashMap<TabletId, Filled> = filled(job).map(|(_, tablet, filled)| (tablet.id, filled)).collect();
     for (at, moved) in job.moves.iter().enumerate() {
         let mut taken: BTreeMap<BackendId, Vec<Filled>> = BTreeMap::new();
         for (tablet, backend) in &moved.to {
@@ -69,12 +82,14 @@ pub fn parts(job: &RestoreJob) -> Vec<Part> {
     parts
 }
 
-fn filled(job: &RestoreJob) -> impl Iterator<Item = (&coffer_fe_meta::catalog::table::Tablet, Filled)> {
-    job.targets.iter().flat_map(|target| {
+/// The tablets with files, and their positions among all tablets of the job.
+fn filled(job: &RestoreJob) -> impl Iterator<Item = (usize, &Tablet, Filled)> {
+    let all = job.targets.iter().flat_map(|target| {
         let schema = schema_bytes(&target.table);
-        let tablets = target.table.tablets().filter(|(partition, _)| partition.visible_version > FIRST_VERSION);
-        tablets.map(move |(partition, tablet)| (tablet, (tablet.id, partition.visible_version, schema)))
-    })
+        target.table.tablets().map(move |(partition, tablet)| (tablet, (tablet.id, partition.visible_version, schema)))
+    });
+    let numbered = all.enumerate().map(|(position, (tablet, filled))| (position, tablet, filled));
+    numbered.filter(|(_, _, (_, version, _))| *version > FIRST_VERSION)
 }
 
 fn cut(backend: BackendId, tablets: Vec<Filled>, void: bool, parts: &mut Vec<Part>) {
@@ -113,13 +128,38 @@ impl Placement {
         } else {
             tablets.flat_map(|(_, tablet)| job.replicas(tablet)).collect()
         };
-        Placement { parts, by_backend, homes }
+        let mut holders: HashMap<TabletId, Vec<u32>> = HashMap::new();
+        for (number, part) in (1..).zip(&parts).filter(|(_, part)| !part.void && job.options.transfer.is_some()) {
+            part.tablets.iter().for_each(|(tablet, _)| holders.entry(*tablet).or_default().push(number));
+        }
+        let overlap =
+            |part: &Part| part.tablets.iter().filter_map(|(tablet, _)| holders.get(tablet)).cloned().collect();
+        let overlaps = parts.iter().map(overlap).collect();
+        Placement { parts, by_backend, homes, holders, overlaps }
+    }
+
+    /// The backend of a task.
+    pub(super) fn backend(&self, task: u32) -> BackendId {
+        self.parts[task as usize - 1].backend
+    }
+
+    /// Whether a task has a tablet that no task `serves` yet, but that an earlier one is `bringing`.
+    pub(super) fn waits(&self, task: u32, serves: impl Fn(u32) -> bool, bringing: impl Fn(u32) -> bool) -> bool {
+        self.overlaps[task as usize - 1].iter().any(|holders| {
+            !holders.iter().any(|other| serves(*other)) && holders.iter().any(|other| *other < task && bringing(*other))
+        })
+    }
+
+    /// The backend that a task copies a tablet from: that of the first other task that `serves` it.
+    pub(super) fn peer(&self, task: u32, tablet: TabletId, serves: impl Fn(u32) -> bool) -> Option<BackendId> {
+        let others = self.holders.get(&tablet)?.iter().filter(|other| **other != task);
+        others.copied().find(|other| serves(*other)).map(|other| self.backend(other))
     }
 }
 
 /// Keeps the placement of one job: it is asked for in every plan, and changes only with a move.
 #[derive(Default)]
-pub(super) struct Kept(Mutex<Option<(usize, Arc<Placement>)>>);
+pub(crate) struct Kept(Mutex<Option<(usize, Arc<Placement>)>>);
 
 impl Kept {
     /// The placement of the job, which is always the same job.

@@ -2,7 +2,7 @@
 //!
 //! PENDING -> SNAPSHOTING -> DOWNLOAD -> DOWNLOADING -> COMMIT -> COMMITTING -> FINISHED, or CANCELLED up to COMMIT.
 //!
-//! Every replica of every new tablet downloads its own copy below the job's directory (DOWNLOADING). When all are
+//! One replica of each new tablet downloads it below the job's directory, and the others copy it (DOWNLOADING). When all are
 //! complete, all backends move them into place (COMMIT): they are claimed by the job, and nobody reads them yet. Meanwhile no
 //! load is committed into what gives way, and those that were become visible. Then one
 //! entry switches the catalog (COMMITTING), so a reader sees the old tables or the new ones, never a mix, and what the
@@ -29,6 +29,10 @@ use std::collections::BTreeMap;
 /// somebody restores: so the switch goes on. What the load went into is in the recycle bin all the same, with the load still
 /// on its way, and the job says so.
 const SETTLE_WITHIN_MS: u64 = 10_000;
+/// After this many failures of a download, the other replicas stop waiting for it and read the repository themselves.
+const READER_FAILURES: u32 = 3;
+/// How long purged tablets stay after the job has finished, for queries that began before the switch.
+const PURGE_AFTER_MS: u64 = 60_000;
 
 /// What to do next.
 pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
@@ -67,8 +71,7 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
             }
             let actions = everywhere(job, (memory, &placement), facts, Key::Activate, RestoreStep::Committing);
             // Loads that were committed before this state come to their end, so that what they went into can come back.
-            let since = Some(job.times.transfer_finished).filter(|at| (facts.began_ms..=facts.now_ms).contains(at));
-            let settled_by = since.unwrap_or(facts.began_ms) + SETTLE_WITHIN_MS;
+            let settled_by = by_own_clock(job.times.transfer_finished, facts) + SETTLE_WITHIN_MS;
             let switches = matches!(actions.first(), Some(Action::Propose(_)));
             if switches && facts.unsettled > 0 && facts.now_ms < settled_by {
                 vec![Action::WakeAt(settled_by)]
@@ -82,6 +85,11 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
         actions.extend(wake);
     }
     actions
+}
+
+/// A time in the record if this leader wrote it, or else the time when this leader took the job over.
+fn by_own_clock(at_ms: u64, facts: &Facts) -> u64 {
+    if (facts.began_ms..=facts.now_ms).contains(&at_ms) { at_ms } else { facts.began_ms }
 }
 
 fn advance(job: &RestoreJob, facts: &Facts, to: RestoreStep) -> Vec<Action> {
@@ -113,8 +121,15 @@ fn everywhere(
 fn download(job: &RestoreJob, done: &[u32], (memory, placement): (&Memory, &Placement), facts: &Facts) -> Vec<Action> {
     let news: Vec<u32> = memory.downloaded.keys().filter(|part| done.binary_search(part).is_err()).copied().collect();
     if !news.is_empty() {
-        return vec![Action::Propose(Command::DownloadDone { job: job.id, parts: news })];
+        let counted = news.iter().filter(|_| job.options.transfer.is_some());
+        let bytes = counted.map(|part| memory.restored.get(part).copied().unwrap_or_default()).collect();
+        return vec![Action::Propose(Command::DownloadDone { job: job.id, parts: news, bytes })];
     }
+    let serves = |task: u32| done.binary_search(&task).is_ok() && facts.up(placement.backend(task));
+    let bringing = |task: u32| {
+        let fails_alone = memory.failures(Key::Download(task)) >= READER_FAILURES && !facts.repository_away;
+        facts.up(placement.backend(task)) && !fails_alone
+    };
     let mut actions = Vec::new();
     let mut slots: BTreeMap<BackendId, usize> = BTreeMap::new();
     let mut open = false;
@@ -138,7 +153,7 @@ fn download(job: &RestoreJob, done: &[u32], (memory, placement): (&Memory, &Plac
             .entry(part.backend)
             .or_insert_with(|| common::TASKS_PER_BACKEND.saturating_sub(memory.running_on(part.backend)));
         let ready = memory.readiness(key, facts.now_ms) == Readiness::Ready;
-        if ready && *slots == 0 {
+        if ready && (*slots == 0 || placement.waits(number, serves, bringing)) {
             continue;
         }
         *slots -= usize::from(ready);
@@ -164,6 +179,11 @@ fn clean_up(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
         return actions;
     }
     let clear = common::stop_others(memory, &mut actions);
+    let purge_at = by_own_clock(job.times.finished, facts) + PURGE_AFTER_MS;
+    if !job.purged.is_empty() && facts.now_ms < purge_at {
+        actions.push(Action::WakeAt(purge_at));
+        return actions;
+    }
     let released = common::release(memory, facts, &mut actions);
     if clear && released {
         return vec![Action::Propose(Command::JobCleaned { job: job.id })];

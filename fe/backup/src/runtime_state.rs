@@ -11,7 +11,7 @@ use crate::placement::Kept;
 use crate::retry_policy::{Verdict, is_passing, verdict};
 use crate::stalled_backend::StalledBackends;
 use crate::verify_state::Verifying;
-use coffer_fe_meta::catalog::job::ManifestPart;
+use coffer_fe_meta::catalog::job::{ManifestPart, RestoredBytes};
 use coffer_fe_meta::command::Counts;
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::retry::Policy;
@@ -66,6 +66,8 @@ pub struct Memory {
     pub meta: Option<String>,
     /// Bytes of finished downloads.
     pub downloaded: BTreeMap<u32, u64>,
+    /// The same by source.
+    pub restored: BTreeMap<u32, RestoredBytes>,
     /// Downloads whose tablets are gone from their backend since.
     pub again: BTreeSet<u32>,
     /// Why the job cannot go on.
@@ -202,14 +204,10 @@ impl Memory {
                 }
             }
             (Key::Meta, Fact::Meta(name)) => self.meta = Some(name),
-            (Key::Download(part), Fact::Downloaded(bytes)) => {
-                self.downloaded.insert(part, bytes);
-                self.again.remove(&part);
-                if let Some(backend) = task.backend {
-                    self.vain.stored(backend);
-                }
-                self.done.insert(key);
+            (Key::Download(part), Fact::Downloaded(downloaded)) => {
+                self.download_done(part, &task, RestoredBytes { downloaded, ..RestoredBytes::default() });
             }
+            (Key::Download(part), Fact::Restored(bytes)) => self.download_done(part, &task, bytes),
             (Key::Inventory(_), Fact::Listed(listing)) => {
                 self.verifying.listing = Some(listing);
                 self.verifying.checked.clear();
@@ -221,6 +219,16 @@ impl Memory {
             (Key::Conclude, Fact::Concluded(result)) => self.verifying.result = Some(result),
             (_, _) => drop(self.done.insert(key)),
         }
+    }
+
+    fn download_done(&mut self, part: u32, task: &TaskMemory, bytes: RestoredBytes) {
+        self.downloaded.insert(part, bytes.downloaded + bytes.peer_copied + bytes.reused);
+        self.restored.insert(part, bytes);
+        self.again.remove(&part);
+        if let Some(backend) = task.backend {
+            self.vain.stored(backend);
+        }
+        self.done.insert(Key::Download(part));
     }
 
     fn linked(&mut self, tablet: TabletId, backend: BackendId, size: Counts) {

@@ -164,6 +164,9 @@ impl Scale {
     fn restore(&mut self) -> JobId {
         let mut places = Places::new(self.state.backends.keys().map(|backend| (*backend, 0)));
         let targets = planned(&self.state.databases[&self.db], &mut places);
+        let readers =
+            targets.iter().flat_map(|target| &target.sources).map(|(at, _)| at.0 as u32 / 2_000 % 3).collect();
+        let transfer = coffer_fe_meta::catalog::job::TransferPlan { readers, ..Default::default() };
         let new = NewRestore {
             db: self.db,
             label: "s".to_owned(),
@@ -179,7 +182,7 @@ impl Scale {
             files: 1,
             shares: Vec::new(),
             now_ms: 1,
-            options: RestoreOptions::default(),
+            options: RestoreOptions { transfer: Some(transfer), ..RestoreOptions::default() },
             warnings: Vec::new(),
         };
         JobId(made(self.propose(&Command::CreateRestore(new))))

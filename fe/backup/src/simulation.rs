@@ -9,7 +9,9 @@ use crate::runtime_state::Memory;
 use crate::{backup, restore};
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::cluster::Access;
-use coffer_fe_meta::catalog::job::{ManifestPart, RestoreOptions, RestoreTarget};
+use coffer_fe_meta::catalog::job::{
+    ManifestPart, RestoreOptions, RestoreState, RestoreTarget, RestoredBytes, TransferPlan,
+};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::{Command, Counts, NewBackup, NewPartition, NewRepository, NewRestore, NewTable, Outcome};
 use coffer_fe_meta::feature_version;
@@ -172,7 +174,12 @@ impl World {
             files: 0,
             shares: Vec::new(),
             now_ms: 1,
-            options: RestoreOptions { recycle: true, settles: true, ..RestoreOptions::default() },
+            options: RestoreOptions {
+                recycle: true,
+                settles: true,
+                transfer: Some(TransferPlan { readers: vec![0, 1], ..TransferPlan::default() }),
+                ..RestoreOptions::default()
+            },
             warnings: Vec::new(),
         };
         let job = JobId(made(apply(&mut state, &Command::CreateRestore(new))));
@@ -322,6 +329,18 @@ impl World {
         }
     }
 
+    /// How many tablets of a download have a peer. Each tablet of a restore has one byte.
+    fn copied(&self, task: &Task) -> u64 {
+        let (Key::Download(part), Some(job)) = (task.key, self.state.restores.get(&self.job)) else { return 0 };
+        let RestoreState::Downloading { done } = &job.state else { panic!("{task:?} in {}", self.name()) };
+        let placement = self.memory.placement.of(job);
+        let serves = |other| done.contains(&other) && self.health[&placement.backend(other)] == Health::Up;
+        let has_it = |(tablet, _): &&(TabletId, u64)| {
+            placement.peer(part, *tablet, serves).is_some_and(|peer| self.downloaded.contains(&(*tablet, peer)))
+        };
+        task.tablets.iter().filter(has_it).count() as u64
+    }
+
     fn perform(&mut self, task: &Task) -> Event {
         let event = |outcome| Event { key: task.key, now_ms: self.now_ms, outcome };
         if let Some((at, error)) = self.faults.fail.clone()
@@ -330,7 +349,8 @@ impl World {
             self.faults.fail = None;
             return event(Err(error));
         }
-        let transfers = matches!(task.key, Key::Upload(_) | Key::Download(_));
+        let copied = self.copied(task);
+        let transfers = matches!(task.key, Key::Upload(_) | Key::Download(_)) && copied < task.tablets.len() as u64;
         if transfers && task.backend.is_some_and(|backend| self.cut_off.contains(&backend)) {
             return event(Err(Error::unavailable("the repository does not answer")));
         }
@@ -362,7 +382,8 @@ impl World {
             Key::Meta => Fact::Meta("meta".to_owned()),
             Key::Download(_) => {
                 self.downloaded.extend(tablets.filter_map(|tablet| Some((tablet, task.backend?))));
-                Fact::Downloaded(10)
+                let downloaded = task.tablets.len() as u64 - copied;
+                Fact::Restored(RestoredBytes { downloaded, peer_copied: copied, reused: 0 })
             }
             Key::Activate(backend) => {
                 let is_gone = |(tablet, _): &&(TabletId, u64)| !self.downloaded.contains(&(*tablet, backend));

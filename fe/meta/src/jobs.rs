@@ -179,7 +179,7 @@ impl<'a> JobRef<'a> {
     pub fn claims_tablets(self) -> bool {
         match self {
             JobRef::Backup(job) => !job.cleaned,
-            JobRef::Restore(job) => !job.state.is_over(),
+            JobRef::Restore(job) => !job.state.is_over() || !job.purged.is_empty(),
             JobRef::Verify(_) => false,
         }
     }
@@ -196,7 +196,10 @@ impl<'a> JobRef<'a> {
         }
         match self {
             JobRef::Backup(job) => job.tables.iter().collect(),
-            JobRef::Restore(job) => job.targets.iter().map(|target| &target.table).collect(),
+            JobRef::Restore(job) => {
+                let targets = job.targets.iter().filter(|_| !job.state.is_over());
+                targets.map(|target| &target.table).chain(&job.purged).collect()
+            }
             JobRef::Verify(_) => Vec::new(),
         }
     }

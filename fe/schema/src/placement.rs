@@ -109,6 +109,11 @@ impl Places {
         self.constants.contains_key(&backend)
     }
 
+    /// Whether two of them run on one host.
+    pub fn same_host(&self, one: BackendId, other: BackendId) -> bool {
+        self.constants.get(&one).zip(self.constants.get(&other)).is_some_and(|(one, other)| one.host == other.host)
+    }
+
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.heap.is_empty()

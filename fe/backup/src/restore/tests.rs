@@ -4,6 +4,7 @@ use super::*;
 use crate::cluster_status::{GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
 use crate::placement::SCHEMA_BYTES;
 use crate::simulation::{Faults, World};
+use coffer_fe_meta::catalog::job::RestoredBytes;
 use coffer_proto::ids::TabletId;
 use coffer_stdx::Error;
 use std::collections::BTreeSet;
@@ -240,7 +241,7 @@ fn what_a_backend_lost_after_the_download_is_downloaded_again() {
         assert_eq!(world.seen[..5], STATES[..5]);
         assert_eq!(world.seen[5..], ["DOWNLOADING", "COMMIT", "COMMITTING", "FINISHED"]);
         let again: Vec<_> = world.begun.iter().filter(is_download).skip(downloads).map(|task| task.backend).collect();
-        assert_eq!(again, [backend], "only its own");
+        assert!(!again.is_empty() && again.iter().all(|on| *on == backend), "only its own: {again:?}");
     }
     // A backend that cannot keep anything ends the job at last, and one that is lost meanwhile is done without.
     let mut world = World::restore(true);
@@ -330,6 +331,8 @@ fn a_second_loss_moves_what_had_moved_and_finished_downloads_stay_done() {
 fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
     let downloading = || {
         let mut world = World::restore(false);
+        // With a transfer plan it would copy from its peers.
+        world.state.restores.get_mut(&world.job).unwrap().options.transfer = None;
         world.run_until(|world| world.name() == "DOWNLOADING");
         let backends: Vec<BackendId> = world.health.keys().copied().collect();
         (world, backends)
@@ -480,4 +483,86 @@ fn a_backend_has_four_downloads_at_a_time() {
     world.memory = Memory::default();
     let begun = world.plan().into_iter().filter(|action| matches!(action, Action::Start(_))).count();
     assert_eq!(begun, 4, "of ten parts");
+}
+
+/// Both tablets with files on all three backends; the first is read by the first backend, the second by the second.
+fn three_replicas() -> (World, Vec<BackendId>) {
+    let mut world = World::restore(false);
+    let backends: Vec<BackendId> = world.health.keys().copied().collect();
+    let partitions = world.state.restores.get_mut(&world.job).unwrap().targets[0].table.partitions.values_mut();
+    partitions.flat_map(|partition| &mut partition.tablets).for_each(|tablet| tablet.replicas.clone_from(&backends));
+    (world, backends)
+}
+
+/// Tablets downloaded and copied by the finished job.
+fn sources(world: &World) -> (u64, u64) {
+    assert_eq!(world.seen, STATES);
+    let bytes: RestoredBytes = job(world).restored.values().copied().sum();
+    (bytes.downloaded, bytes.peer_copied)
+}
+
+#[test]
+fn each_tablet_is_read_once_whichever_task_fails_and_whenever_the_leader_goes() {
+    let (mut plain, _) = three_replicas();
+    plain.run();
+    assert_eq!(sources(&plain), (2, 4));
+    for at in 0..plain.begun.len() {
+        let fail = Some((at, Error::unavailable("down")));
+        for faults in [Faults { fail, ..Faults::default() }, Faults { new_leader: Some(at), repeat: true, fail: None }]
+        {
+            let mut world = three_replicas().0.with(faults);
+            world.run();
+            assert_eq!(sources(&world), (2, 4), "{at}");
+        }
+    }
+}
+
+#[test]
+fn one_other_replica_reads_for_a_reader_that_is_down_or_cut_off() {
+    let (mut world, backends) = three_replicas();
+    world.run_until(|world| world.name() == "DOWNLOADING");
+    world.health.insert(backends[0], down(1));
+    world.run_until(|world| world.plan().iter().all(|action| matches!(action, Action::WakeAt(_))));
+    world.health.insert(backends[0], Health::Up);
+    world.run();
+    assert_eq!(sources(&world), (2, 4));
+
+    let (mut world, _) = three_replicas();
+    world.cut_off.insert(backends[0]);
+    world.run();
+    assert_eq!((sources(&world), job(&world).moves.len()), ((2, 4), 0));
+}
+
+#[test]
+fn replicas_keep_waiting_for_their_readers_while_the_repository_is_away() {
+    let (mut world, backends) = three_replicas();
+    world.cut_off.extend(backends);
+    world.repository_away = true;
+    world.run_until(|world| world.now_ms > 600_000);
+    world.cut_off.clear();
+    world.run();
+    assert_eq!(sources(&world), (2, 4));
+}
+
+#[test]
+fn a_job_from_before_transfer_plans_keeps_its_task_numbers() {
+    let (mut world, backends) = three_replicas();
+    world.state.restores.get_mut(&world.job).unwrap().options.transfer = None;
+    assert_eq!(parts(job(&world)).iter().map(|part| part.backend).collect::<Vec<_>>(), backends);
+    world.run();
+    assert_eq!(sources(&world), (0, 0), "older frontends would not count them");
+}
+
+#[test]
+fn purged_tablets_are_released_after_a_grace_period() {
+    let mut world = World::restore(true);
+    world.state.restores.get_mut(&world.job).unwrap().options.purge = true;
+    let old = tablets_of(&world, "t");
+    world.run_until(|world| world.name() == "FINISHED");
+    let finished = world.now_ms;
+    world.run_until(|world| world.begun.iter().any(|task| matches!(task.key, Key::Release(_))));
+    assert_eq!(world.now_ms, finished + PURGE_AFTER_MS);
+    assert!(world.state.claimed_tablets().contains(&old[0]));
+    world.run();
+    assert!(!world.state.claimed_tablets().contains(&old[0]) && world.state.bin.is_empty());
 }

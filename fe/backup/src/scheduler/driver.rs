@@ -92,8 +92,8 @@ fn drive_one(
     token: &CancellationToken,
     shutdown: &Shutdown,
 ) -> tokio::task::JoinHandle<()> {
-    let (leasing, verification) = Default::default();
-    let runner = Runner { clock: Clock::start(), leasing, verification, ..runner.clone() };
+    let (placement, leasing, verification) = Default::default();
+    let runner = Runner { clock: Clock::start(), placement, leasing, verification, ..runner.clone() };
     let (driver, token) = (Driver::new(runner.clone(), job), token.clone());
     let (board, contents) = (runner.board.clone(), runner.contents.clone());
     shutdown.spawn(async move {

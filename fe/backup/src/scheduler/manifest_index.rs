@@ -1,27 +1,39 @@
-//! Which manifest part holds which tablet of a snapshot, so that a download task reads only the parts it needs: with
-//! hundreds of tasks and hundreds of parts, reading all of them in each task would cost more than the data.
+//! The manifests of a snapshot that is being restored, by tablet.
 //!
-//! The leader reads the parts of a large snapshot once, when the first download starts, and keeps tablet numbers only.
-//! A small snapshot is not worth it: its tasks get all parts. Another leader reads them again.
+//! A manifest part lists up to four times the tablets of a download task, and several tasks need each part. So the leader reads
+//! the parts once, when the first download starts, and sends each task the records of its tablets. A task reads a part itself
+//! only for records beyond the limits below, or when its peer fails. Another leader reads the parts again.
 
-use coffer_proto::ids::{JobId, TabletId};
+use coffer_fe_meta::catalog::job::RestoreJob;
+use coffer_proto::ids::JobId;
+use coffer_proto::v1;
 use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::future::join_all;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
-/// Up to so many parts are given to every task.
-pub(crate) const FEW_PARTS: usize = 8;
 /// Parts read at a time.
 const READS: usize = 4;
+/// Bytes of records that the leader keeps for one job.
+const KEPT_RECORD_BYTES: usize = 128 << 20;
+/// Bytes of records in one task.
+const TASK_RECORD_BYTES: usize = 4 << 20;
+
+#[derive(Debug)]
+struct Entry {
+    /// The position of the part that lists the tablet.
+    part: usize,
+    /// Empty if it is not kept.
+    record: Vec<u8>,
+}
 
 /// What the parts of a snapshot list.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// Part number by tablet.
-    parts: HashMap<TabletId, u32>,
+    tablets: HashMap<u64, Entry>,
     /// Why a part could not be read. That matters only to the tablets that no other part lists.
     damage: Option<Error>,
 }
@@ -29,97 +41,123 @@ pub(crate) struct Index {
 /// The contents of the snapshots that running restores read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
-    jobs: Arc<Mutex<HashMap<JobId, Arc<OnceCell<Index>>>>>,
+    jobs: Arc<Mutex<HashMap<JobId, Arc<OnceCell<Arc<Index>>>>>>,
 }
 
 impl Contents {
-    fn cell(&self, job: JobId) -> Arc<OnceCell<Index>> {
+    fn cell(&self, job: JobId) -> Arc<OnceCell<Arc<Index>>> {
         // Nothing panics while it holds the lock.
         Arc::clone(self.jobs.lock().unwrap_or_else(PoisonError::into_inner).entry(job).or_default())
     }
 
-    /// The job does not run here any more.
+    /// Drops the index of a job.
     pub(crate) fn forget(&self, job: JobId) {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&job);
     }
 
-    /// Those of `names` that hold `tablets`. `open` is awaited only when the parts must be read.
-    pub(crate) async fn needed(
+    /// The index of a job. `open` is awaited only when the parts must be read.
+    pub(crate) async fn index(
         &self,
-        job: JobId,
-        (snapshot, names): (&SnapshotId, &[String]),
-        tablets: impl Iterator<Item = TabletId>,
+        job: &RestoreJob,
+        snapshot: &SnapshotId,
         open: impl Future<Output = Result<Repository>> + Send,
-    ) -> Result<Vec<String>> {
-        if names.len() <= FEW_PARTS {
-            return Ok(names.to_vec());
-        }
-        let cell = self.cell(job);
-        let reading = async { read(&open.await?, snapshot, names).await };
-        let index = cell.get_or_try_init(|| reading).await?;
-        pick(index, names, tablets)
+    ) -> Result<Arc<Index>> {
+        let reading = async {
+            let wanted = job.targets.iter().flat_map(|target| &target.sources).map(|(_, source)| source.0).collect();
+            let reader = Reader { repository: open.await?, snapshot, wanted, room: KEPT_RECORD_BYTES.into() };
+            reader.read(&job.manifests).await.map(Arc::new)
+        };
+        self.cell(job.id).get_or_try_init(|| reading).await.cloned()
     }
 }
 
-async fn read(repository: &Repository, snapshot: &SnapshotId, names: &[String]) -> Result<Index> {
-    let mut index = Index::default();
-    let numbered: Vec<(u32, &String)> = (0..).zip(names).collect();
-    for some in numbered.chunks(READS) {
-        let reads = some.iter().map(|(number, name)| read_part(repository, snapshot, name, *number));
-        for part in join_all(reads).await {
-            match part {
-                Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
-                    index.damage = Some(error);
+struct Reader<'a> {
+    repository: Repository,
+    snapshot: &'a SnapshotId,
+    wanted: HashSet<u64>,
+    /// Bytes of records that may still be kept.
+    room: AtomicUsize,
+}
+
+impl Reader<'_> {
+    async fn read(&self, names: &[String]) -> Result<Index> {
+        let mut index = Index::default();
+        let numbered: Vec<(usize, &String)> = names.iter().enumerate().collect();
+        for some in numbered.chunks(READS) {
+            for part in join_all(some.iter().map(|(number, name)| self.read_part(name, *number))).await {
+                match part {
+                    Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => {
+                        index.damage = Some(error);
+                    }
+                    part => index.tablets.extend(part?),
                 }
-                part => index.parts.extend(part?),
             }
         }
+        if index.damage.is_some() {
+            // Every part is missing from an unmounted file system, and this index is kept.
+            self.repository.check_there().await?;
+        }
+        Ok(index)
     }
-    if index.damage.is_some() {
-        // Every part is missing from an unmounted file system, and this index is kept.
-        repository.check_there().await?;
+
+    async fn read_part(&self, name: &str, part: usize) -> Result<Vec<(u64, Entry)>> {
+        let mut reader = self.repository.manifest(self.snapshot, name).await?;
+        let mut entries = Vec::new();
+        while let Some((tablet, record)) = reader.next_encoded().await? {
+            if self.wanted.contains(&tablet) {
+                let take = |room: usize| room.checked_sub(record.len());
+                let fits = self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
+                entries.push((tablet, Entry { part, record: if fits { record } else { Vec::new() } }));
+            }
+        }
+        Ok(entries)
     }
-    Ok(index)
 }
 
-async fn read_part(
-    repository: &Repository,
-    snapshot: &SnapshotId,
-    name: &str,
-    number: u32,
-) -> Result<Vec<(TabletId, u32)>> {
-    let mut part = repository.manifest(snapshot, name).await?;
-    let mut tablets = Vec::new();
-    while let Some(tablet) = part.next().await? {
-        tablets.push((TabletId(tablet.tablet_id), number));
+impl Index {
+    /// Gives a task those of `names` that list its tablets, and the records of the tablets that have no peer.
+    pub(crate) fn describe(&self, names: &[String], work: &mut v1::DownloadTablets) -> Result<()> {
+        let (mut parts, mut room) = (BTreeSet::new(), TASK_RECORD_BYTES);
+        for tablet in &mut work.tablets {
+            let source = tablet.source_tablet_id;
+            let unlisted = || Error::corrupt(format!("no manifest of the snapshot has tablet {source}"));
+            let entry = self.tablets.get(&source).ok_or_else(|| self.damage.clone().unwrap_or_else(unlisted))?;
+            parts.insert(entry.part);
+            if tablet.peer.is_empty() && entry.record.len() <= room {
+                room -= entry.record.len();
+                tablet.record = entry.record.clone().into();
+            }
+        }
+        work.manifests = parts.into_iter().filter_map(|part| names.get(part).cloned()).collect();
+        Ok(())
     }
-    Ok(tablets)
-}
-
-fn pick(index: &Index, names: &[String], tablets: impl Iterator<Item = TabletId>) -> Result<Vec<String>> {
-    let mut wanted = BTreeSet::new();
-    for tablet in tablets {
-        let unlisted = || Error::corrupt(format!("no manifest of the snapshot has tablet {tablet}"));
-        wanted.insert(*index.parts.get(&tablet).ok_or_else(|| index.damage.clone().unwrap_or_else(unlisted))?);
-    }
-    Ok(wanted.into_iter().filter_map(|part| names.get(part as usize).cloned()).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn names(count: usize) -> Vec<String> {
-        (0..count).map(|n| format!("m{n}")).collect()
+    fn task(sources: &[u64]) -> v1::DownloadTablets {
+        let tablet = |source: &u64| v1::RestoreTablet { source_tablet_id: *source, ..Default::default() };
+        v1::DownloadTablets { tablets: sources.iter().map(tablet).collect(), ..Default::default() }
+    }
+
+    fn has_records(work: &v1::DownloadTablets) -> Vec<bool> {
+        work.tablets.iter().map(|tablet| !tablet.record.is_empty()).collect()
     }
 
     #[test]
-    fn only_the_parts_with_the_tablets_are_picked() {
-        let index = Index { parts: [(TabletId(1), 0), (TabletId(2), 1), (TabletId(3), 1)].into(), damage: None };
-        let pick = |ids: &[u64]| pick(&index, &names(2), ids.iter().copied().map(TabletId));
-        assert_eq!(pick(&[2, 3]).unwrap(), ["m1"]);
-        assert_eq!(pick(&[3, 1]).unwrap(), ["m0", "m1"]);
-        assert!(pick(&[9]).unwrap_err().message().contains("tablet 9"));
+    fn a_task_gets_its_parts_and_as_many_records_as_fit() {
+        let entry = |part| Entry { part, record: vec![0; TASK_RECORD_BYTES / 2] };
+        let index =
+            Index { tablets: (1..=4).map(|tablet| (tablet, entry(tablet as usize / 4 * 2))).collect(), damage: None };
+        let names = ["m0", "m1", "m2"].map(str::to_owned);
+        let mut work = task(&[1, 2, 3, 4]);
+        work.tablets[0].peer = "be:1".to_owned();
+        index.describe(&names, &mut work).unwrap();
+        assert_eq!(has_records(&work), [false, true, true, false]);
+        assert_eq!(work.manifests, ["m0", "m2"]);
+        assert!(index.describe(&names, &mut task(&[9])).unwrap_err().message().contains("tablet 9"));
     }
 
     /// A repository with a snapshot of this many parts, each with the tablet of its number.
@@ -140,27 +178,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_large_snapshot_is_read_once() {
-        let contents = Contents::default();
-        let id = SnapshotId::new("s", "2022-04-08-15-52-29").unwrap();
-        let (repository, all) = repository(&id, 10).await;
-        let first = contents.needed(JobId(1), (&id, &all), [7, 2].map(TabletId).into_iter(), async { Ok(repository) });
-        assert_eq!(first.await.unwrap(), [all[2].clone(), all[7].clone()]);
-        let again = async { Err(Error::bug("read again")) };
-        let second = contents.needed(JobId(1), (&id, &all), [TabletId(9)].into_iter(), again);
-        assert_eq!(second.await.unwrap(), [all[9].clone()]);
+    async fn a_snapshot_is_read_once_and_a_failed_read_is_tried_again() {
+        let (contents, id) = (Contents::default(), SnapshotId::new("s", "2022-04-08-15-52-29").unwrap());
+        let (repository, manifests) = repository(&id, 10).await;
+        let world = crate::simulation::World::restore(false);
+        let mut job = RestoreJob { manifests, ..world.state.restores[&world.job].clone() };
+        job.targets[0].sources.iter_mut().zip(5..).for_each(|((_, source), id)| source.0 = id);
+        let down = || async { Err(Error::unavailable("down")) };
+        assert!(contents.index(&job, &id, down()).await.is_err());
+        contents.index(&job, &id, async { Ok(repository) }).await.unwrap();
+        let index = contents.index(&job, &id, down()).await.unwrap();
+        let mut work = task(&[7, 5]);
+        index.describe(&job.manifests, &mut work).unwrap();
+        assert_eq!(work.manifests, [job.manifests[5].clone(), job.manifests[7].clone()]);
+        assert_eq!((has_records(&work), index.tablets.len()), (vec![true, true], 4));
     }
 
     #[tokio::test]
-    async fn a_small_snapshot_is_not_read_and_a_failed_read_is_tried_again() {
-        let contents = Contents::default();
-        let id = SnapshotId::new("s", "2022-04-08-15-52-29").unwrap();
-        for parts in [FEW_PARTS, FEW_PARTS + 1, FEW_PARTS + 1] {
-            let all = names(parts);
-            let open = async { Err(Error::unavailable("down")) };
-            let needed = contents.needed(JobId(1), (&id, &all), [TabletId(1)].into_iter(), open).await;
-            assert_eq!(needed.is_ok(), parts == FEW_PARTS);
-        }
-        contents.forget(JobId(1));
+    async fn records_beyond_the_limit_are_left_to_the_backends() {
+        let snapshot = &SnapshotId::new("s", "2022-04-08-15-52-29").unwrap();
+        let (repository, names) = repository(snapshot, 3).await;
+        let reader = Reader { repository, snapshot, wanted: [1, 2].into(), room: 3.into() };
+        let mut work = task(&[1, 2]);
+        reader.read(&names).await.unwrap().describe(&names, &mut work).unwrap();
+        assert_eq!((has_records(&work).iter().filter(|has| **has).count(), work.manifests.len()), (1, 2));
     }
 }

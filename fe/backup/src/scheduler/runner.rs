@@ -5,11 +5,13 @@
 
 mod commit;
 mod leasing;
+mod restore;
 mod verify;
 
 use super::clock::Clock;
 use super::manifest_index::Contents;
 use crate::action::{Event, Fact, Key, Task};
+use crate::placement::Kept;
 use crate::progress::ProgressBoard;
 use crate::retry_policy::with_new_keys;
 use coffer_fe_cluster::backends::Backends;
@@ -18,20 +20,20 @@ use coffer_fe_cluster::protection;
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart, RestoreJob};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Counts;
-use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
-use coffer_proto::ids::{BackendId, JobId, PartitionId, RepositoryId, TabletId};
+use coffer_proto::ids::{BackendId, JobId, RepositoryId, TabletId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
-use coffer_repo::{Repository, SnapshotId};
+use coffer_repo::Repository;
 use coffer_stdx::{Error, Result};
 use coffer_store::LocalAccess;
-use coffer_table::schema::RestoreSchema;
 use commit::within;
 use futures::future::join_all;
 pub(crate) use leasing::LeaseAttempts;
 use leasing::Leasing;
+#[cfg(test)]
+pub(crate) use restore::restore_tablets;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use tracing::Instrument;
@@ -44,6 +46,8 @@ pub(crate) struct Runner {
     pub(crate) config: Arc<Config>,
     pub(crate) board: ProgressBoard,
     pub(crate) contents: Contents,
+    /// Belongs to one job.
+    pub(crate) placement: Arc<Kept>,
     /// Belongs to one job.
     pub(crate) leasing: Arc<Leasing>,
     /// Belongs to one job.
@@ -80,6 +84,7 @@ impl Runner {
             (Key::Release(backend), _) => {
                 let running = ["snapshot", "upload", "unlink", "prepare", "download", "activate"];
                 self.backends.settled(backend, &running.map(|kind| format!("{kind}/{job}/"))).await;
+                self.purge(job, backend).await?;
                 let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
                 let id = format!("release/{job}/{}", self.backends.unique());
                 self.send(job, (task.key, backend), id, work).await.map(|_| Fact::Done)
@@ -250,60 +255,6 @@ impl Runner {
         }
         Ok(Fact::Done)
     }
-
-    async fn prepare(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
-        // Where sizes are not known, no more is asked for than the directories: each download looks for room by itself.
-        let share = |job: &RestoreJob| job.shares.iter().find(|(to, _)| *to == backend).map_or(0, |(_, bytes)| *bytes);
-        let bytes = self.restore(job, share)?;
-        let work =
-            Work::PrepareRestore(v1::PrepareRestore { job_id: job.0, bytes, tablets: task.tablets.len() as u64 });
-        self.send(job, (task.key, backend), format!("prepare/{job}/{backend}"), work).await.map(|_| Fact::Done)
-    }
-
-    async fn download(&self, job: JobId, backend: BackendId, part: u32, task: &Task) -> Result<Fact> {
-        let (repository, repeats, mut work) = self.meta.view(|state| {
-            let job = state.restores.get(&job).ok_or_else(|| gone(job))?;
-            let tablets = restore_tablets(state, job, &task.tablets)?;
-            let work = v1::DownloadTablets {
-                job_id: job.id.0,
-                storage: None,
-                repository: String::new(),
-                label: job.label.clone(),
-                timestamp: job.timestamp.clone(),
-                manifests: job.manifests.clone(),
-                tablets,
-            };
-            Ok::<_, Error>((job.repository, job.repeats, work))
-        })?;
-        let snapshot = SnapshotId::new(&work.label, &work.timestamp)?;
-        let sources = work.tablets.iter().map(|tablet| TabletId(tablet.source_tablet_id));
-        let parts = (&snapshot, work.manifests.as_slice());
-        work.manifests = self.contents.needed(job, parts, sources, self.open((job, task.key), repository)).await?;
-        let (storage, name) = self.storage((job, task.key), repository, Some(backend))?;
-        (work.storage, work.repository) = (Some(storage), name);
-        // A backend gives the result of a task that it did once more under the same id. It must look again for what it lost.
-        let again = if repeats == 0 { String::new() } else { format!("/{repeats}") };
-        let id = format!("download/{job}/{part}{again}");
-        match self.send(job, (task.key, backend), id, Work::Download(work)).await? {
-            Some(Output::Downloaded(done)) => Ok(Fact::Downloaded(done.bytes)),
-            other => Err(unexpected(backend, "DownloadTablets", other.as_ref())),
-        }
-    }
-
-    async fn activate(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
-        let tablet_ids = task.tablets.iter().map(|(tablet, _)| tablet.0).collect();
-        let work = Work::Activate(v1::ActivateTablets { job_id: job.0, tablet_ids });
-        match self.send(job, (task.key, backend), format!("activate/{job}/{backend}"), work).await? {
-            Some(Output::Tablets(done)) => match failures(done.failures).into_iter().next() {
-                Some((tablet, error)) => {
-                    Err(Error::new(error.kind(), format!("tablet {tablet} on backend {backend}: {error}")))
-                }
-                None => Ok(Fact::Done),
-            },
-            None => Ok(Fact::Done),
-            other => Err(unexpected(backend, "ActivateTablets", other.as_ref())),
-        }
-    }
 }
 
 /// The first tablet of a snapshot task that is not among the failures.
@@ -335,71 +286,4 @@ fn failures(failures: Vec<v1::TabletFailure>) -> Vec<(TabletId, Error)> {
         (TabletId(failure.tablet_id), error)
     };
     failures.into_iter().map(failure).collect()
-}
-
-/// What a backend must know of each tablet it downloads. The ids of a target were given out in order, so that each tablet
-/// is found without looking at all of them.
-pub(crate) fn restore_tablets(
-    state: &State,
-    job: &RestoreJob,
-    wanted: &[(TabletId, u64)],
-) -> Result<Vec<v1::RestoreTablet>> {
-    let mut schemas = vec![None; job.targets.len()];
-    let mut one = |(tablet, version): &(TabletId, u64)| {
-        let unknown = || Error::bug(format!("tablet {tablet} is not part of restore job {}", job.id));
-        let mut targets = job.targets.iter().enumerate();
-        let found = targets.find_map(|(at, target)| {
-            let source = target.sources.binary_search_by_key(tablet, |(tablet, _)| *tablet).ok()?;
-            Some((at, target, target.sources[source].1))
-        });
-        let (at, target, source) = found.ok_or_else(unknown)?;
-        let (partition, _) = target.table.partitions.range(..PartitionId(tablet.0)).next_back().ok_or_else(unknown)?;
-        let schema = match &schemas[at] {
-            Some(schema) => schema,
-            None => {
-                // A table cannot be altered while it is being restored, so every task sees the same schema.
-                let existing = target.into.and_then(|into| state.databases.get(&job.db)?.tables.get(&into));
-                let schema = RestoreSchema::new(&target.table.schema, existing.map(|table| &table.schema));
-                let text = serde_json::to_string(&schema);
-                schemas[at].insert(text.map_err(|error| Error::bug(format!("write schema: {error}")))?)
-            }
-        };
-        Ok(v1::RestoreTablet {
-            source_tablet_id: source.0,
-            tablet_id: tablet.0,
-            table_id: target.table.id.0,
-            partition_id: partition.0,
-            version: *version,
-            schema: schema.clone(),
-        })
-    };
-    wanted.iter().map(&mut one).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::simulation::World;
-
-    #[test]
-    fn every_tablet_is_found_with_its_partition_and_source() {
-        let world = World::restore(false);
-        let job = &world.state.restores[&world.job];
-        let target = &job.targets[0];
-        let wanted: Vec<(TabletId, u64)> = target.table.tablets().map(|(_, tablet)| (tablet.id, 5)).collect();
-        let found = restore_tablets(&world.state, job, &wanted).unwrap();
-        for (tablet, (new, source)) in found.iter().zip(&target.sources) {
-            assert_eq!((tablet.tablet_id, tablet.source_tablet_id, tablet.version), (new.0, source.0, 5));
-            let partition = &target.table.partitions[&PartitionId(tablet.partition_id)];
-            assert!(partition.tablets.iter().any(|other| other.id == *new));
-            assert!(tablet.schema.contains("\"k\"") && tablet.table_id == target.table.id.0);
-        }
-        assert_eq!(found.len(), 4);
-        assert!(
-            restore_tablets(&world.state, job, &[(TabletId(1), 5)])
-                .unwrap_err()
-                .message()
-                .contains("tablet 1 is not part")
-        );
-    }
 }

@@ -106,7 +106,8 @@ async fn drop_one_too_many(backends: &Backends, place @ (tablet, backend): Place
 
 /// Have tablets go to the trash of a backend.
 async fn drop_tablets(backends: &Backends, backend: BackendId, id: String, tablets: Vec<TabletId>) {
-    let work = Work::Drop(v1::DropTablets { tablet_ids: tablets.iter().map(|tablet| tablet.0).collect() });
+    let tablet_ids = tablets.iter().map(|tablet| tablet.0).collect();
+    let work = Work::Drop(v1::DropTablets { tablet_ids, erase: false });
     match within(backends.run(backend, id, work)).await {
         Ok(_) => {
             tracing::info!(%backend, tablets = tablets.len(), "dropped unreferenced tablets");

@@ -250,6 +250,11 @@ pub(super) fn cleaned(state: &mut State, id: JobId) -> Result<Outcome> {
             job.targets.clear();
             job.views.clear();
             job.manifests.clear();
+            job.purged.clear();
+            if let Some(transfer) = &mut job.options.transfer {
+                *transfer = Default::default();
+                job.restored = [(0, job.restored.values().copied().sum())].into();
+            }
         }
         JobMut::Verify(_) => {}
     }

@@ -3,7 +3,7 @@
 use super::job::{check_tablets, forget_old_jobs, in_state, no_way, unknown};
 use super::recycle_bin;
 use crate::catalog::database::Database;
-use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView};
+use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
 use crate::catalog::map::Map;
 use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::table::{Partition, Table, reserve_periods};
@@ -14,6 +14,7 @@ use crate::feature_version;
 use crate::lookup::job_in_the_way;
 use crate::state::State;
 use coffer_proto::ids::{BackendId, JobId, PartitionId, TableId, TabletId};
+use std::collections::BTreeMap;
 
 pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
     let database = state.databases.get(&new.db).ok_or_else(|| error::unknown_database(&new.db.to_string()))?;
@@ -25,13 +26,18 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
         return Err(job_in_the_way(&job, &new.label));
     }
     for (at, target) in new.targets.iter().enumerate() {
-        check_target(state, database, target)?;
+        if !new.options.mirror {
+            free_place(database, target)?;
+        }
+        check_target(state, target)?;
         if new.targets[..at].iter().any(|other| other.table.name == target.table.name) {
             return Err(Error::invalid(format!("Duplicated table: {}", target.table.name)));
         }
     }
     for (at, target) in new.views.iter().enumerate() {
-        free_for_view(database, target)?;
+        if !new.options.mirror {
+            free_for_view(database, target)?;
+        }
         let name = &target.view.name;
         let table = new.targets.iter().any(|other| other.table.name == *name);
         if table || new.views[..at].iter().any(|other| other.view.name == *name) {
@@ -73,15 +79,16 @@ pub(super) fn create(state: &mut State, new: &NewRestore) -> Result<Outcome> {
         repeats: 0,
         warnings: new.warnings.clone(),
         used_ms: 0,
+        restored: BTreeMap::new(),
+        purged: Vec::new(),
     };
     state.restores.insert(id, job);
     forget_old_jobs(state, new.db);
     Ok(Outcome::Created(id.0))
 }
 
-fn check_target(state: &State, database: &Database, target: &RestoreTarget) -> Result<()> {
+fn check_target(state: &State, target: &RestoreTarget) -> Result<()> {
     let name = &target.table.name;
-    free_place(database, target)?;
     let tablets = target.table.tablets().count();
     if target.sources.iter().any(|(index, _)| index.0 as usize >= tablets) || target.sources.len() != tablets {
         return Err(Error::bug(format!("the plan of table '{name}' does not name one source for each tablet")));
@@ -171,19 +178,13 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     let (db, options, views) = (job.db, job.options.clone(), job.views.clone());
     let targets: Vec<RestoreTarget> = job.targets.iter().map(|target| placed(job, target)).collect();
     let database = state.databases.get_mut(&db).ok_or_else(|| error::unknown_database(&db.to_string()))?;
-    for target in &targets {
-        free_place(database, target).map_err(|error| match target.into.or(target.replaces) {
-            Some(_) => Error::conflict(format!("table '{}' was dropped during its restore", target.table.name)),
-            None => error,
-        })?;
-        if let Some(existing) = target.into.and_then(|into| database.tables.get(&into)) {
-            fits_still(existing, target, options.clean_partitions)?;
-        }
+    let (mut gone, mut gone_views) = (Vec::new(), Vec::new());
+    if options.mirror {
+        gone.extend(std::mem::take(&mut database.tables).into_values().map(|table| Dropped::Table { db, table }));
+        gone_views.extend(std::mem::take(&mut database.views).into_values());
+    } else {
+        check_switch(database, &targets, &views, options.clean_partitions)?;
     }
-    for target in &views {
-        free_for_view(database, target)?;
-    }
-    let mut gone = Vec::new();
     for mut target in targets {
         for partition in target.table.partitions.values_mut() {
             partition.visible_ms = now_ms;
@@ -219,7 +220,6 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     for table in &options.drop_tables {
         gone.extend(database.tables.remove(table).map(|table| Dropped::Table { db, table }));
     }
-    let mut gone_views = Vec::new();
     for RestoreView { view, .. } in views {
         if let Some(before) = database.view(&view.name).map(|before| before.id) {
             gone_views.extend(database.views.remove(&before));
@@ -230,7 +230,9 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     if options.settles {
         gone.extend(gone_views.into_iter().map(|view| Dropped::View { db, view }));
     }
-    if options.recycle {
+    if options.purge {
+        purge(state, id, gone);
+    } else if options.recycle {
         let warnings = if state.rules < feature_version::WHOLE_BIN {
             let lost = recycle_bin::legacy_recycle(state, gone, now_ms);
             if options.settles { lost } else { Vec::new() }
@@ -244,6 +246,43 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether the tables and views still fit into the database.
+fn check_switch(database: &Database, targets: &[RestoreTarget], views: &[RestoreView], alone: bool) -> Result<()> {
+    for target in targets {
+        free_place(database, target).map_err(|error| match target.into.or(target.replaces) {
+            Some(_) => Error::conflict(format!("table '{}' was dropped during its restore", target.table.name)),
+            None => error,
+        })?;
+        if let Some(existing) = target.into.and_then(|into| database.tables.get(&into)) {
+            fits_still(existing, target, alone)?;
+        }
+    }
+    views.iter().try_for_each(|target| free_for_view(database, target))
+}
+
+/// Hands what the switch removed to the job instead of the recycle bin.
+fn purge(state: &mut State, id: JobId, gone: Vec<Dropped>) {
+    let mut purged: BTreeMap<TableId, Table> = BTreeMap::new();
+    for one in gone {
+        match one {
+            Dropped::Table { table, .. } => {
+                // Its dropped partitions could never be recovered.
+                state.bin.retain(|_, entry| entry.what.place().1 != Some(table.id));
+                purged.insert(table.id, table);
+            }
+            Dropped::Partition { db, table, partition } => {
+                let Some(owner) = state.databases.get(&db).and_then(|db| db.tables.get(&table)) else { continue };
+                let kept = purged.entry(table).or_insert_with(|| Table { partitions: Map::new(), ..owner.clone() });
+                kept.partitions.insert(partition.id, partition);
+            }
+            Dropped::Database(_) | Dropped::View { .. } => {}
+        }
+    }
+    if let Some(job) = state.restores.get_mut(&id) {
+        job.purged = purged.into_values().collect();
+    }
 }
 
 /// The leader has waited for its loads, see `job::restore`.
@@ -338,7 +377,8 @@ pub(super) fn move_replicas(
     Ok(Outcome::Done)
 }
 
-pub(super) fn download_done(state: &mut State, id: JobId, parts: &[u32]) -> Result<Outcome> {
+/// `bytes` is empty, or has an entry for each of `parts`.
+pub(super) fn download_done(state: &mut State, id: JobId, parts: &[u32], bytes: &[RestoredBytes]) -> Result<Outcome> {
     let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
     let name = job.state.name();
     let RestoreState::Downloading { done } = &mut job.state else {
@@ -348,6 +388,9 @@ pub(super) fn download_done(state: &mut State, id: JobId, parts: &[u32]) -> Resu
         if let Err(at) = done.binary_search(part) {
             done.insert(at, *part);
         }
+    }
+    if job.options.transfer.is_some() {
+        job.restored.extend(parts.iter().copied().zip(bytes.iter().copied()));
     }
     Ok(Outcome::Done)
 }

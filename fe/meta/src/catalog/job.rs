@@ -288,6 +288,55 @@ pub struct RestoreJob {
     /// As of a backup.
     #[serde(default)]
     pub used_ms: u64,
+    /// Where the bytes of each finished download task came from. Summed into one entry at the end.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub restored: BTreeMap<u32, RestoredBytes>,
+    /// `purge_replaced`: what the switch removed. The job claims these tablets until running queries have had time to end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub purged: Vec<Table>,
+}
+
+/// Restored bytes by source, over all replicas.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredBytes {
+    /// Read from the repository.
+    pub downloaded: u64,
+    /// Copied from another replica.
+    pub peer_copied: u64,
+    /// Already on the backend.
+    pub reused: u64,
+}
+
+impl std::iter::Sum for RestoredBytes {
+    fn sum<I: Iterator<Item = RestoredBytes>>(all: I) -> RestoredBytes {
+        all.fold(RestoredBytes::default(), |sum, one| RestoredBytes {
+            downloaded: sum.downloaded.saturating_add(one.downloaded),
+            peer_copied: sum.peer_copied.saturating_add(one.peer_copied),
+            reused: sum.reused.saturating_add(one.reused),
+        })
+    }
+}
+
+/// How the replicas of a restore get their files. Emptied at the end.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransferPlan {
+    /// For each tablet of the targets in order, the position of the replica that reads the repository. Empty if the
+    /// manifests were not read at submit.
+    pub readers: Vec<u32>,
+    /// Local partitions that may have files of a snapshot's partition, best first. A partition is named by its first tablet;
+    /// the ids of a local one are consecutive.
+    pub donors: BTreeMap<TabletId, Vec<TabletId>>,
+    /// Identifies the snapshot in the backup history.
+    pub pack_prefix: String,
+    /// A hash of the id of the cluster that took the snapshot.
+    pub source_cluster: u64,
+}
+
+impl TransferPlan {
+    /// What backends report for replicas restored from this tablet of the snapshot, so that a later restore finds them.
+    pub fn source_key(&self, source: TabletId) -> u64 {
+        self.source_cluster ^ source.0
+    }
 }
 
 /// Switches of RESTORE that act after the submit.
@@ -316,6 +365,22 @@ pub struct RestoreOptions {
     /// was just restored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reserves: Vec<(TableId, String)>,
+    /// `mirror`: the switch removes every table and view of the database, whatever its name or kind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mirror: bool,
+    /// `purge_replaced`: what is replaced or dropped is erased.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub purge: bool,
+    /// Without it, as before metadata rules 8, every replica downloads all its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<TransferPlan>,
+}
+
+impl RestoreOptions {
+    /// Whether the job needs [`STANDBY`](crate::feature_version::STANDBY).
+    pub fn needs_standby_rules(&self) -> bool {
+        self.mirror || self.purge || self.transfer.is_some()
+    }
 }
 
 /// A backend was lost during a restore.

@@ -3,6 +3,7 @@
 use super::prepare::Prepared;
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::submit::restore::changes::{self, Action, Change, Object};
+use coffer_fe_backup::submit::restore::sizes::once;
 use coffer_fe_meta::error::{Error, Result};
 
 /// The snapshot, each change, the warnings and the total. Fails if the job would be refused.
@@ -16,9 +17,25 @@ pub(super) fn rows(prepared: &Prepared) -> Result<RowSet> {
     let changes = changes::list(database, &new.targets, &new.views, &new.options, sizes.as_ref());
     set.rows.extend(changes.into_iter().map(change_row));
     set.rows.extend(new.warnings.iter().map(|warning| general_row("WARNING", None, 0, warning)));
-    let detail = if sizes.is_some() { "to download" } else { "to download; estimated, the manifests were not read" };
-    set.rows.push(general_row("TOTAL", None, new.bytes, detail));
+    set.rows.push(general_row("TOTAL", None, new.bytes, &sources(prepared)));
     Ok(set)
+}
+
+/// Where the total will come from, as far as that is known without reading local files.
+fn sources(prepared: &Prepared) -> String {
+    let Prepared { new, sizes, reusable, .. } = prepared;
+    let mut detail = match (&new.options.transfer, sizes) {
+        (None, _) => "to download".to_owned(),
+        (Some(_), None) => "on all replicas".to_owned(),
+        (Some(_), Some(sizes)) => format!("on all replicas; at most {} to download", once(&new.targets, sizes)),
+    };
+    if *reusable > 0 {
+        detail += &format!("; up to {reusable} may be reused from local files");
+    }
+    if sizes.is_none() {
+        detail += "; estimated, the manifests were not read";
+    }
+    detail
 }
 
 /// A row that is not about one table or view.

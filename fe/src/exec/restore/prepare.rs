@@ -5,19 +5,20 @@ use crate::exec::backup::{simulate, snapshots};
 use crate::exec::context::Context;
 use crate::exec::ddl::living;
 use crate::exec::repository;
+use coffer_fe_backup::submit::restore::donors::{Donors, cluster_hash};
 use coffer_fe_backup::submit::restore::properties::Options;
 use coffer_fe_backup::submit::restore::select::{Selected, SelectedView};
-use coffer_fe_backup::submit::restore::{plan, select, sizes, warnings};
+use coffer_fe_backup::submit::restore::{plan, readers, select, sizes, warnings};
 use coffer_fe_meta::catalog::cluster::Repository;
-use coffer_fe_meta::catalog::database::Database;
-use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView};
+use coffer_fe_meta::catalog::database::{Database, portable};
+use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView, TransferPlan};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::{Command, NewRestore};
 use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::properties::REPLICATION_NUM;
-use coffer_proto::ids::DbId;
 use coffer_repo::{Content, Listed, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
@@ -35,12 +36,16 @@ pub(super) struct Prepared {
     pub(super) catalog: State,
     /// `None` if `new.bytes` is an estimate.
     pub(super) sizes: Option<sizes::Sizes>,
+    /// The share of `new.bytes` that backends can probably link.
+    pub(super) reusable: u64,
 }
 
 impl Prepared {
     /// Fails if the state machine would refuse the job.
     pub(super) fn check(&self) -> Result<()> {
-        simulate(&mut self.catalog.clone(), &Command::CreateRestore(self.new.clone())).map(drop)
+        let command = Command::CreateRestore(self.new.clone());
+        feature_version::check(&self.catalog, &command)?;
+        simulate(&mut self.catalog.clone(), &command).map(drop)
     }
 }
 
@@ -54,7 +59,8 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
     }
     let damage = listed.as_ref().and_then(|listed| listed.health.damage());
     warnings.extend(damage.map(|damage| format!("snapshot {label} has known damage: {damage}")));
-    let saved = listed.and_then(|listed| listed.summary).map(|found| found.database_properties).unwrap_or_default();
+    let saved = listed.and_then(|listed| listed.summary).map(|found| portable(&found.database_properties));
+    let saved = saved.unwrap_or_default();
     if let Some(source) = source.filter(|source| *source != info.database) {
         return Err(Error::invalid(format!(
             "snapshot {label} is a backup of database '{}', not of '{source}'",
@@ -72,12 +78,14 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
         .collect();
     let chosen = |name: &str| selected_views.iter().any(|one| one.view.name == name);
     let shown_views: Vec<&ViewSummary> = info.views.iter().filter(|view| chosen(&view.name)).collect();
-    let sizes =
-        sizes::read(&open, &info, &selected, repository::REPOSITORY_WITHIN).await.map_err(repository::numbered)?;
+    let listing =
+        sizes::list(&open, &info, &selected, repository::REPOSITORY_WITHIN).await.map_err(repository::numbered)?;
+    let sizes = listing.as_ref().map(sizes::by_tablet);
     let mut catalog = context.meta.view(State::clone);
     let (db, new_database) = match target {
         Target::Existing(db) => {
-            warnings.extend(catalog.databases.get(&db).and_then(|database| about_properties(database, &saved)));
+            let database = catalog.databases.get(&db).filter(|_| !options.mirror);
+            warnings.extend(database.and_then(|database| about_properties(database, &saved)));
             (db, None)
         }
         Target::Missing(name) => {
@@ -86,16 +94,38 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
             (catalog.database(&name)?.id, Some(create))
         }
     };
-    let Planned { targets, views, after } =
-        planned(context, &catalog, (db, &info.database), (&selected, &selected_views), &options, &mut warnings)?;
+    let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
+    let reported = |tablet, backend| context.backends.tablet_stat(tablet, backend);
+    let transfer = (catalog.rules >= feature_version::STANDBY).then(|| TransferPlan {
+        pack_prefix: info.pack_prefix.clone(),
+        source_cluster: cluster_hash(&info.cluster_id),
+        ..TransferPlan::default()
+    });
+    let reusing = transfer.as_ref().filter(|_| !options.force_download);
+    let donors = reusing.map(|plan| Donors::find(&catalog, database, &selected, plan, &reported)).unwrap_or_default();
+    let backends = catalog.backends.values().filter(|backend| !backend.decommissioned).count();
+    let cluster = &mut plan::Cluster { places: &mut living(context, &catalog), backends, donors: &donors };
+    let targets = plan::targets_in(selected.clone(), database, &options, cluster)?;
+    let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views };
+    let Planned { targets, views, mut after } = planned(&catalog, database, &wanted, targets, &options, &mut warnings)?;
+    after.transfer = transfer.map(|plan| TransferPlan {
+        readers: listing.map(|listing| readers::choose(&targets, &listing, &donors)).unwrap_or_default(),
+        donors: donors.first_tablets(),
+        ..plan
+    });
     let (all, shares) = match &sizes {
         Some(sizes) => {
-            let shares = sizes::shares(&targets, sizes);
+            let mut shares = sizes::shares(&targets, sizes);
+            let all = sizes::sum(&shares);
+            for (backend, linked) in donors.reusable(&targets, sizes, &reported) {
+                shares.entry(backend).and_modify(|share| share.bytes -= linked);
+            }
             sizes::check_room(&context.backends, &shares)?;
-            (sizes::sum(&shares), shares)
+            (all, shares)
         }
         None => (sizes::estimate(&targets, &info.totals), BTreeMap::new()),
     };
+    let reusable = if sizes.is_some() { all.bytes - sizes::sum(&shares).bytes } else { 0 };
     let mut properties = properties.clone();
     let replicas =
         |table: &Table| table.partitions.values().map(|part| part.replication_num).max().or(table.new_replicas());
@@ -121,7 +151,7 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
         options: after,
         warnings,
     };
-    Ok(Prepared { new, repository, new_database, catalog, sizes })
+    Ok(Prepared { new, repository, new_database, catalog, sizes, reusable })
 }
 
 /// An existing database keeps its own properties.
@@ -144,36 +174,48 @@ struct Planned {
     after: RestoreOptions,
 }
 
-/// Into database `db`, of a snapshot of a database that was called `from`.
+/// What is restored of a snapshot.
+struct Wanted<'a> {
+    /// The name of its database.
+    from: &'a str,
+    tables: &'a [Selected],
+    views: &'a [SelectedView],
+}
+
+/// Adds the views, and what the switch does beyond the targets.
 fn planned(
-    context: &Context,
     state: &State,
-    (db, from): (DbId, &str),
-    (selected, selected_views): (&[Selected], &[SelectedView]),
+    database: &Database,
+    wanted: &Wanted<'_>,
+    mut targets: Vec<RestoreTarget>,
     options: &Options,
     warnings: &mut Vec<String>,
 ) -> Result<Planned> {
-    let database = state.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
     let mut after = RestoreOptions {
         allow_load: options.allow_load,
         clean_partitions: options.clean_partitions,
         recycle: true,
         settles: true,
+        mirror: options.mirror,
+        purge: options.purge_replaced,
         ..RestoreOptions::default()
     };
-    let mut targets = plan::targets(selected.to_vec(), database, options, &mut living(context, state))?;
-    warnings.extend(warnings::about(selected, &targets, database, options));
-    let now = now_ms();
-    let ends = now.saturating_add(options.timeout_s.saturating_mul(1_000).min(USUALLY_ENDS_WITHIN_MS));
-    after.reserves = warnings::reserve_periods(&mut targets, database, &[now, ends], warnings);
-    let views = plan::views(selected_views.to_vec(), (from, database), options.overwrite)?;
+    warnings.extend(warnings::about(wanted.tables, &targets, database, options));
+    if !options.mirror {
+        let now = now_ms();
+        let ends = now.saturating_add(options.timeout_s.saturating_mul(1_000).min(USUALLY_ENDS_WITHIN_MS));
+        after.reserves = warnings::reserve_periods(&mut targets, database, &[now, ends], warnings);
+    }
+    let staying = plan::staying(database, options);
+    let mut views = plan::views(wanted.views.to_vec(), (wanted.from, &staying), options.overwrite)?;
+    views.iter_mut().for_each(|restored| restored.replaces = database.view(&restored.view.name).is_some());
     if options.clean_tables {
         after.drop_tables = warnings::dropped_tables(database, &targets);
         after.drop_views = warnings::dropped_views(database, &views);
         let names = after.drop_views.iter().filter_map(|view| database.views.get(view));
         warnings.extend(names.map(|view| format!("clean_tables: view '{}' will be dropped", view.name)));
     }
-    warnings.extend(about_views(state, database, &views, (selected, selected_views), &after));
+    warnings.extend(about_views(state, database, &views, wanted, &after));
     Ok(Planned { targets, views, after })
 }
 
@@ -182,7 +224,7 @@ fn about_views(
     state: &State,
     database: &Database,
     views: &[RestoreView],
-    (tables, selected): (&[Selected], &[SelectedView]),
+    wanted: &Wanted<'_>,
     after: &RestoreOptions,
 ) -> Vec<String> {
     let stays = |db: &str, name: &str| {
@@ -191,8 +233,8 @@ fn about_views(
         let id = table.or_else(|| found?.view(name).map(|view| view.id));
         id.is_some_and(|id| !after.drop_tables.contains(&id) && !after.drop_views.contains(&id))
     };
-    let tables = tables.iter().map(|one| (one.table.name.as_str(), one.name.as_str()));
-    let brought = tables.chain(selected.iter().map(|one| (one.view.name.as_str(), one.name.as_str())));
+    let tables = wanted.tables.iter().map(|one| (one.table.name.as_str(), one.name.as_str()));
+    let brought = tables.chain(wanted.views.iter().map(|one| (one.view.name.as_str(), one.name.as_str())));
     warnings::about_views(views, brought.collect(), &database.name, &stays)
 }
 

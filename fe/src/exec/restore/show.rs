@@ -7,13 +7,13 @@ use crate::exec::session::Session;
 use coffer_fe_backup::JobProgress;
 use coffer_fe_backup::action::Key;
 use coffer_fe_backup::restore::parts;
-use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState};
+use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_schema::properties::{REPLICATION_NUM, show_allocation};
 use coffer_fe_sql::ast::RowFilter;
 use coffer_proto::ids::BackendId;
 
-const COLUMNS: [&str; 28] = [
+const COLUMNS: [&str; 31] = [
     "JobId",
     "Label",
     "Timestamp",
@@ -42,9 +42,12 @@ const COLUMNS: [&str; 28] = [
     "Rate",
     "TimeLeft",
     "Warnings",
+    "DownloadedBytes",
+    "PeerCopiedBytes",
+    "ReusedBytes",
 ];
 /// What BRIEF leaves out: the long ones, and what operators of other systems do not know.
-const NOT_BRIEF: [&str; 10] = [
+const NOT_BRIEF: [&str; 13] = [
     "RestoreObjs",
     "Progress",
     "TaskErrMsg",
@@ -55,6 +58,9 @@ const NOT_BRIEF: [&str; 10] = [
     "Rate",
     "TimeLeft",
     "Warnings",
+    "DownloadedBytes",
+    "PeerCopiedBytes",
+    "ReusedBytes",
 ];
 
 /// The jobs of a database, oldest first.
@@ -96,6 +102,10 @@ fn row(context: &Context, job: &RestoreJob) -> Vec<Option<String>> {
     let switch = |name: &str| Some(property(name).unwrap_or_else(|| "false".to_owned()));
     let replicas = property(REPLICATION_NUM).unwrap_or_default();
     let allocation = replicas.trim().parse().map(show_allocation).unwrap_or_default();
+    let restored = match job.options.transfer {
+        Some(_) => job.restored.values().copied().sum(),
+        None => RestoredBytes { downloaded: transfer.done, ..RestoredBytes::default() },
+    };
     vec![
         Some(job.id.to_string()),
         Some(job.label.clone()),
@@ -125,6 +135,9 @@ fn row(context: &Context, job: &RestoreJob) -> Vec<Option<String>> {
         transfer.rate(),
         transfer.time_left(running),
         Some(job.warnings.join("; ")),
+        Some(restored.downloaded.to_string()),
+        Some(restored.peer_copied.to_string()),
+        Some(restored.reused.to_string()),
     ]
 }
 

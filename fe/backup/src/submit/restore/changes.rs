@@ -36,7 +36,7 @@ pub struct Change {
     pub table: String,
     /// What it happens to.
     pub object: Object,
-    /// Bytes to download for all replicas, if known. Counted on partitions only.
+    /// Bytes to restore on all replicas, if known. Counted on partitions only.
     pub bytes: Option<u64>,
 }
 

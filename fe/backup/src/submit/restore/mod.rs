@@ -4,10 +4,12 @@ pub mod as_of;
 pub mod changes;
 pub mod choose;
 pub(crate) mod compare;
+pub mod donors;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub mod plan;
 pub mod properties;
+pub mod readers;
 pub mod select;
 pub mod sizes;
 pub mod warnings;

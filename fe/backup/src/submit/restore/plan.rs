@@ -4,6 +4,7 @@
 //! partition, and of a tablet among all of its table; `apply` gives real ones.
 
 use super::compare::{counterpart, fits};
+use super::donors::Donors;
 use super::properties::{Options, Overwrite, Replicas};
 use super::select::{Selected, SelectedView};
 use coffer_fe_meta::catalog::database::Database;
@@ -24,15 +25,48 @@ use std::collections::BTreeMap;
 pub(super) const DYNAMIC_PREFIX: &str = "dynamic_partition.";
 pub(super) const DYNAMIC_ENABLE: &str = "dynamic_partition.enable";
 
-/// All targets of a restore.
+/// Where restored tablets can go.
+#[derive(Debug)]
+pub struct Cluster<'a> {
+    /// The live backends.
+    pub places: &'a mut Places,
+    /// The number of backends that are not being decommissioned, live or not.
+    pub backends: usize,
+    /// Local partitions that may have the files already.
+    pub donors: &'a Donors<'a>,
+}
+
+/// All targets of a restore into a cluster whose backends are all live and have none of the files.
 pub fn targets(
     selected: Vec<Selected>,
     database: &Database,
     options: &Options,
     places: &mut Places,
 ) -> Result<Vec<RestoreTarget>> {
+    targets_in(selected, database, options, &mut Cluster { backends: places.len(), places, donors: &Donors::default() })
+}
+
+/// All targets of a restore.
+pub fn targets_in(
+    selected: Vec<Selected>,
+    database: &Database,
+    options: &Options,
+    cluster: &mut Cluster<'_>,
+) -> Result<Vec<RestoreTarget>> {
     let mut groups = BTreeMap::new();
-    selected.into_iter().map(|one| target(one, database, options, places, &mut groups)).collect()
+    let staying = staying(database, options);
+    let one = |wanted: Selected| {
+        let target = target(wanted, &staying, options, cluster, &mut groups)?;
+        let replaces = database.table(&target.table.name).filter(|_| target.into.is_none()).map(|table| table.id);
+        joins_its_group(&target.table, replaces, &staying)?;
+        Ok(RestoreTarget { replaces, ..target })
+    };
+    selected.into_iter().map(one).collect()
+}
+
+/// The database that restored tables and views must fit into. A mirror leaves nothing of it.
+pub fn staying(database: &Database, options: &Options) -> Database {
+    if options.mirror { Database::new(database.id, &database.name) } else { database.clone() }
 }
 
 /// `groups` has the places of the colocation groups that came before.
@@ -40,9 +74,10 @@ fn target(
     wanted: Selected,
     database: &Database,
     options: &Options,
-    places: &mut Places,
+    cluster: &mut Cluster<'_>,
     groups: &mut BTreeMap<String, Placement>,
 ) -> Result<RestoreTarget> {
+    let alive = cluster.places.len();
     let found = database.table(&wanted.name);
     if database.view(&wanted.name).is_some() {
         return Err(other_kind(&wanted.name));
@@ -56,21 +91,24 @@ fn target(
     // Tables of a group lie together also when they leave it, so that ALTER TABLE can bring them back. But only the group itself
     // is worth waiting for a backend that is away.
     let group = wanted.table.properties.get(COLOCATE_WITH);
-    let is_usable = |there: &Placement| options.reserve_colocate || there.iter().flatten().all(|id| places.has(*id));
+    let is_usable =
+        |there: &Placement| options.reserve_colocate || there.iter().flatten().all(|id| cluster.places.has(*id));
     let mut shared = group
         .and_then(|group| groups.get(group).cloned().or_else(|| colocate::places(database, group).filter(is_usable)));
     let mut partitions = Map::new();
     let mut sources = Vec::new();
     for (at, meta) in (0..).zip(&wanted.table.partitions) {
         let here = existing.and_then(|existing| counterpart(existing, meta));
-        let replicas = replicas(meta, existing, &wanted.name, options, places.len())?;
-        let buckets = u32::try_from(meta.tablets.len()).unwrap_or(u32::MAX);
+        let replicas = replicas(meta, existing, &wanted.name, options, cluster)?;
+        // The leader adds the missing replicas when their backends return.
+        let live = (replicas as usize).min(alive).max(1);
         let fits = |shared: &Placement| {
-            shared.len() == buckets as usize && shared.iter().all(|place| place.len() == replicas as usize)
+            shared.len() == meta.tablets.len()
+                && shared.iter().all(|place| (live..=replicas as usize).contains(&place.len()))
         };
         let placed = match shared.clone().filter(fits) {
             Some(shared) => shared,
-            None => places.place(buckets, replicas)?,
+            None => cluster.donors.place(meta, live, cluster.places)?,
         };
         if let Some(group) = group {
             shared = Some(groups.entry(group.clone()).or_insert_with(|| placed.clone()).clone());
@@ -107,15 +145,13 @@ fn target(
         partition_columns: wanted.table.partition_columns,
         partitioning: Partitioning { list: wanted.table.list, buckets: wanted.table.buckets },
         bucket_columns: wanted.table.bucket_columns,
-        properties: properties(wanted.table.properties, options, places.len()),
+        properties: properties(wanted.table.properties, options, cluster.backends),
         comment: wanted.table.comment,
         created_ms: 0,
         had_deletes: wanted.table.had_deletes,
         partitions,
     };
-    let replaces = found.filter(|_| existing.is_none()).map(|table| table.id);
-    joins_its_group(&table, replaces, database)?;
-    Ok(RestoreTarget { table, into: existing.map(|table| table.id), sources, replaces })
+    Ok(RestoreTarget { table, into: existing.map(|table| table.id), sources, replaces: None })
 }
 
 /// Whether a table that keeps its group has the shape of the others there.
@@ -176,16 +212,16 @@ fn replicas(
     existing: Option<&Table>,
     table: &str,
     options: &Options,
-    alive: usize,
+    cluster: &Cluster<'_>,
 ) -> Result<u32> {
-    let alive = u32::try_from(alive).unwrap_or(u32::MAX);
+    let [alive, backends] = [cluster.places.len(), cluster.backends].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
     let here = existing.and_then(|existing| counterpart(existing, meta));
     let wanted = match options.replicas {
         Replicas::Number(number) => number,
         Replicas::Reserved => meta.replication_num,
         Replicas::AsBackedUp => {
             let usual = here.map(|here| here.replication_num).or_else(|| existing?.new_replicas());
-            return Ok(usual.unwrap_or(meta.replication_num).min(alive).max(1));
+            return Ok(usual.unwrap_or(meta.replication_num).min(backends).max(1));
         }
     };
     if let Some(here) = here.filter(|here| here.replication_num != wanted) {
@@ -200,7 +236,11 @@ fn replicas(
 
 /// As in the backup, but out of its colocate group, and with dynamic partitions asleep unless asked otherwise: they would
 /// drop what was just restored. Partitions to come get their replicas by the same rule as those that are restored.
-fn properties(mut properties: BTreeMap<String, String>, options: &Options, alive: usize) -> BTreeMap<String, String> {
+fn properties(
+    mut properties: BTreeMap<String, String>,
+    options: &Options,
+    backends: usize,
+) -> BTreeMap<String, String> {
     if !options.reserve_colocate {
         properties.remove(COLOCATE_WITH);
     }
@@ -217,7 +257,7 @@ fn properties(mut properties: BTreeMap<String, String>, options: &Options, alive
             *value = match options.replicas {
                 Replicas::Number(number) => format!("{tag}{number}"),
                 Replicas::Reserved => continue,
-                Replicas::AsBackedUp => format!("{tag}{}", before.min(alive).max(1)),
+                Replicas::AsBackedUp => format!("{tag}{}", before.min(backends).max(1)),
             };
         }
     }
@@ -247,6 +287,9 @@ mod tests {
         clean_tables: false,
         clean_partitions: false,
         overwrite: Overwrite::Partitions,
+        mirror: false,
+        purge_replaced: false,
+        force_download: false,
         timeout_s: 1,
         without_effect: Vec::new(),
     };
@@ -292,6 +335,36 @@ mod tests {
         assert_eq!(plan("b", &old, existing(), &PLAIN).map(number), Ok(1));
         let error = plan("b", &old, existing(), &with(Replicas::Number(2))).unwrap_err();
         assert!(error.contains("has different replication num '1'"), "{error}");
+    }
+
+    #[test]
+    fn a_backend_that_is_down_lowers_the_placement_but_not_the_replica_count() {
+        let mut old = table("b", &["p1"]);
+        old.partitions.values_mut().for_each(|partition| partition.replication_num = 3);
+        old.properties.insert(REPLICATION_NUM.to_owned(), "3".to_owned());
+        let selected = vec![Selected { table: table_meta(&old), name: "b".to_owned(), without_rows: false }];
+        let places = &mut Places::new([(BackendId(1), 0), (BackendId(2), 0)]);
+        let cluster = &mut Cluster { places, backends: 3, donors: &Donors::default() };
+        let table = targets_in(selected, &database(Vec::new()), &PLAIN, cluster).unwrap().remove(0).table;
+        assert_eq!(table.new_replicas(), Some(3));
+        assert!(
+            table.tablets().all(|(partition, tablet)| partition.replication_num == 3 && tablet.replicas.len() == 2)
+        );
+    }
+
+    #[test]
+    fn a_mirror_ignores_the_group_that_it_replaces() {
+        let member = |name: &str, buckets| {
+            let mut table = table(name, &["p1"]);
+            table.properties.insert(COLOCATE_WITH.to_owned(), "g".to_owned());
+            table.partitioning.buckets = buckets;
+            table
+        };
+        let here = vec![member("b", 7), member("m", 7)];
+        let forced = Options { reserve_colocate: true, overwrite: Overwrite::Anything, ..PLAIN };
+        assert!(plan("b", &member("b", 2), here.clone(), &forced).is_err());
+        let target = plan("b", &member("b", 2), here.clone(), &Options { mirror: true, ..forced }).unwrap();
+        assert_eq!(target.replaces, Some(here[0].id));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! PROPERTIES of RESTORE: known keys, values and texts. Pure.
 
 use crate::submit::backup::properties::{lower_keys, none_left, timeout};
+use coffer_fe_meta::catalog::database::STANDBY_OWNER;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_REPLICAS;
 use coffer_fe_sql::ast::Properties;
@@ -55,6 +56,12 @@ pub struct Options {
     pub clean_partitions: bool,
     /// What becomes of an existing table.
     pub overwrite: Overwrite,
+    /// Make the database exactly what is restored.
+    pub mirror: bool,
+    /// Erase what is replaced or dropped instead of recycling it.
+    pub purge_replaced: bool,
+    /// Reuse no local files.
+    pub force_download: bool,
     /// Seconds.
     pub timeout_s: u64,
     /// Keys that change nothing here.
@@ -82,10 +89,13 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     {
         return Err(Error::invalid(format!("Invalid meta version format: {value}")));
     }
+    // The state machine checks it, in the properties of the job.
+    left.remove(STANDBY_OWNER);
     let mut flag = |key: &str| switch(key, left.remove(key));
     let (allow_load, reserve_colocate) = (flag("allow_load")?, flag("reserve_colocate")?);
     let (clean_tables, clean_partitions) = (flag("clean_tables")?, flag("clean_partitions")?);
-    let overwrite = match (flag("atomic_restore")?, flag("force_replace")?) {
+    let (mirror, purge_replaced, force_download) = (flag("mirror")?, flag("purge_replaced")?, flag("force_download")?);
+    let overwrite = match (flag("atomic_restore")? || mirror, flag("force_replace")? || mirror) {
         (false, false) => Overwrite::Partitions,
         (true, false) => Overwrite::Table,
         (true, true) => Overwrite::Anything,
@@ -122,12 +132,15 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     Ok(Options {
         timestamp: timestamp.unwrap_or_default(),
         replicas,
-        reserve_dynamic,
-        reserve_colocate,
+        reserve_dynamic: reserve_dynamic || mirror,
+        reserve_colocate: reserve_colocate || mirror,
         allow_load,
-        clean_tables,
+        clean_tables: clean_tables || mirror,
         clean_partitions,
         overwrite,
+        mirror,
+        purge_replaced,
+        force_download,
         timeout_s,
         without_effect,
     })
@@ -186,6 +199,9 @@ mod tests {
         assert_eq!(with(&[("atomic_restore", "true")]).unwrap().overwrite, Overwrite::Table);
         let forced = with(&[("atomic_restore", "true"), ("force_replace", "true")]).unwrap();
         assert_eq!(forced.overwrite, Overwrite::Anything);
+        let mirror = with(&[("mirror", "true"), ("purge_replaced", "true"), ("force_download", "true")]).unwrap();
+        assert!(mirror.clean_tables && mirror.reserve_dynamic && mirror.reserve_colocate);
+        assert!(mirror.overwrite == Overwrite::Anything && mirror.purge_replaced && mirror.force_download);
         let media = with(&[("storage_medium", "SSD"), ("medium_allocation_mode", "strict")]).unwrap();
         assert_eq!(media.without_effect, ["medium_allocation_mode", "storage_medium"]);
         assert!(with(&[("meta_version", "-1"), ("allow_load", "false"), ("timeout", "700")]).is_ok());

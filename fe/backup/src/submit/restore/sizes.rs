@@ -40,19 +40,37 @@ impl Size {
 /// By tablet of the snapshot.
 pub type Sizes = HashMap<u64, Size>;
 
-/// The sizes of all tablets with rows that are wanted of a snapshot; `None` when they cannot be known now. Fails with the name
-/// of a manifest part that is damaged or gone, unless the others have all that is wanted.
+/// For each manifest part, its wanted tablets in their order.
+pub type Listing = Vec<Vec<(u64, Size)>>;
+
+/// The sizes in a listing.
+pub fn by_tablet(listing: &Listing) -> Sizes {
+    listing.iter().flatten().copied().collect()
+}
+
+/// [`list`], by tablet.
 pub async fn read(
     open: &Repository,
     info: &SnapshotInfo,
     wanted: &[Selected],
     timeout: Duration,
 ) -> Result<Option<Sizes>> {
+    Ok(list(open, info, wanted, timeout).await?.as_ref().map(by_tablet))
+}
+
+/// The sizes of all tablets with rows that are wanted of a snapshot; `None` when they cannot be known now. Fails with the name
+/// of a manifest part that is damaged or gone, unless the others have all that is wanted.
+pub async fn list(
+    open: &Repository,
+    info: &SnapshotInfo,
+    wanted: &[Selected],
+    timeout: Duration,
+) -> Result<Option<Listing>> {
     let partitions = wanted.iter().filter(|one| !one.without_rows).flat_map(|one| &one.table.partitions);
     let with_rows = partitions.filter(|partition| partition.visible_version > FIRST_VERSION);
     let tablets: HashSet<u64> = with_rows.flat_map(|partition| &partition.tablets).copied().collect();
     if tablets.is_empty() {
-        return Ok(Some(Sizes::new()));
+        return Ok(Some(Listing::new()));
     }
     if info.manifests.iter().map(|part| part.bytes).sum::<u64>() > MAX_MANIFEST_BYTES {
         return Ok(None);
@@ -67,18 +85,18 @@ pub async fn read(
     }
 }
 
-async fn read_parts(open: &Repository, info: &SnapshotInfo, tablets: &HashSet<u64>) -> Result<Sizes> {
+async fn read_parts(open: &Repository, info: &SnapshotInfo, tablets: &HashSet<u64>) -> Result<Listing> {
     let snapshot = SnapshotId::new(&info.label, &info.timestamp)?;
-    let (mut sizes, mut damage) = (Sizes::new(), None);
+    let (mut listing, mut damage) = (Listing::new(), None);
     for some in info.manifests.chunks(READS) {
         for part in join_all(some.iter().map(|part| read_part(open, &snapshot, &part.name))).await {
             match part {
                 Err(error) if is_damage(&error) => damage = Some(error),
-                part => sizes.extend(part?.into_iter().filter(|(tablet, _)| tablets.contains(tablet))),
+                part => listing.push(part?.into_iter().filter(|(tablet, _)| tablets.contains(tablet)).collect()),
             }
         }
     }
-    damage.filter(|_| sizes.len() < tablets.len()).map_or(Ok(sizes), Err)
+    damage.filter(|_| by_tablet(&listing).len() < tablets.len()).map_or(Ok(listing), Err)
 }
 
 fn is_damage(error: &Error) -> bool {
@@ -107,6 +125,12 @@ pub fn shares(targets: &[RestoreTarget], sizes: &Sizes) -> BTreeMap<BackendId, S
         }
     }
     shares
+}
+
+/// The bytes of all tablets, counting each once: the most that is read from the repository if no backend fails.
+pub fn once(targets: &[RestoreTarget], sizes: &Sizes) -> u64 {
+    let sources = targets.iter().flat_map(|target| &target.sources);
+    sources.filter_map(|(_, source)| sizes.get(&source.0)).map(|size| size.bytes).fold(0, u64::saturating_add)
 }
 
 /// All shares together.

@@ -42,9 +42,9 @@ pub fn about(selected: &[Selected], targets: &[RestoreTarget], database: &Databa
         match target.into.or(target.replaces).and_then(|id| database.tables.get(&id)) {
             Some(existing) => {
                 if *name != one.table.name {
+                    let fate = if options.purge_replaced { "is erased" } else { "goes to the recycle bin" };
                     notes.push(format!(
-                        "table '{name}' exists: '{}' is restored over it, and the replaced data goes to the recycle \
-                         bin",
+                        "table '{name}' exists: '{}' is restored over it, and the replaced data {fate}",
                         one.table.name
                     ));
                 }
@@ -67,6 +67,14 @@ pub fn about(selected: &[Selected], targets: &[RestoreTarget], database: &Databa
         }
         if target.replaces.is_some() {
             about_properties(name, &one.table.properties, options, &mut notes);
+        }
+        if let Some((partition, tablet)) = target.table.tablets().find(|(of, tablet)| of.lacks_replicas(tablet)) {
+            notes.push(format!(
+                "table '{name}': {} of {} replicas are restored because backends are down; the others are added when \
+                 they return",
+                tablet.replicas.len(),
+                partition.replication_num
+            ));
         }
         let mut pairs = one.table.partitions.iter().zip(target.table.partitions.values());
         if options.replicas == Replicas::AsBackedUp

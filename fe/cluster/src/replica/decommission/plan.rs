@@ -211,7 +211,7 @@ impl<'a> Planner<'a> {
     /// The tablets of one bucket of a group.
     fn bucket(&mut self, members: &[Member<'_>], plan: &mut Plan) -> Bucket {
         let replicas = members.iter().flat_map(|(_, tablet)| &tablet.replicas).copied();
-        let Some(from) = self.first_to_go(replicas) else { return Bucket::Moves(Vec::new()) };
+        let Some(from) = self.first_to_go(replicas) else { return self.fill(members, plan) };
         let (going, gone): (Vec<Member<'_>>, Vec<Member<'_>>) =
             members.iter().copied().partition(|(_, tablet)| tablet.replicas.contains(&from));
         let Some((_, first)) = going.first() else { return Bucket::Moves(Vec::new()) };
@@ -235,15 +235,39 @@ impl<'a> Planner<'a> {
             plan.homeless.extend(going.iter().map(|(_, tablet)| tablet.id));
             return Bucket::Moves(Vec::new());
         };
-        let mut moves = Vec::with_capacity(going.len());
-        for member in going {
-            match self.moved(member, from, to) {
+        self.all_or_none(&going, from, to, plan)
+    }
+
+    /// One more replica for the tablets of a bucket that have too few, such as those restored while a backend was down.
+    fn fill(&mut self, members: &[Member<'_>], plan: &mut Plan) -> Bucket {
+        let (short, full): (Vec<Member<'_>>, Vec<Member<'_>>) =
+            members.iter().copied().partition(|(lot, tablet)| lot.lacks_replicas(tablet));
+        let Some((_, first)) = short.first() else { return Bucket::Moves(Vec::new()) };
+        if short.iter().any(|(_, tablet)| tablet.replicas != first.replicas) {
+            return Bucket::Apart;
+        }
+        let kept: BTreeSet<BackendId> = first.replicas.iter().copied().collect();
+        let target = match full.iter().flat_map(|(_, tablet)| &tablet.replicas).find(|to| !kept.contains(to)) {
+            Some(to) => Some(*to).filter(|to| self.load.contains_key(to)),
+            None => self.target(&kept),
+        };
+        let Some(to) = target else {
+            plan.homeless.extend(short.iter().map(|(_, tablet)| tablet.id));
+            return Bucket::Moves(Vec::new());
+        };
+        self.all_or_none(&short, to, to, plan)
+    }
+
+    /// The moves of all members, or none if one of them has no source.
+    fn all_or_none(&mut self, members: &[Member<'_>], from: BackendId, to: BackendId, plan: &mut Plan) -> Bucket {
+        let mut moves = Vec::with_capacity(members.len());
+        for member in members {
+            match self.moved(*member, from, to) {
                 Some(found) => moves.push(found),
                 None => drop(plan.sourceless.insert(member.1.id)),
             }
         }
-        let all = moves.len() + gone.len() == members.len();
-        Bucket::Moves(if all { moves } else { Vec::new() })
+        Bucket::Moves(if moves.len() == members.len() { moves } else { Vec::new() })
     }
 }
 

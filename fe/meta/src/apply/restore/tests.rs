@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::apply::fixtures::Sample;
-use crate::catalog::job::{JobError, RestoreOptions};
+use crate::catalog::job::{JobError, RestoreOptions, TransferPlan};
 use crate::command::Command;
 use crate::definition::Definition;
 use crate::error::ErrorKind;
@@ -102,7 +102,7 @@ fn steps_have_an_order_and_late_ones_change_nothing() {
     let jump = |from: &str, to| Command::AdvanceRestore { job, from: from.to_owned(), to, now_ms: 1 };
     sample.refuses(&jump("PENDING", RestoreStep::Commit), ErrorKind::Bug, "cannot go from PENDING to COMMIT");
     sample.refuses(&jump("DOWNLOAD", RestoreStep::Downloading), ErrorKind::Conflict, "not DOWNLOAD");
-    let done = Command::DownloadDone { job, parts: vec![2, 1, 2] };
+    let done = Command::DownloadDone { job, parts: vec![2, 1, 2], bytes: Vec::new() };
     sample.refuses(&done, ErrorKind::Conflict, "is PENDING, not DOWNLOADING");
     for to in &BEFORE_SWITCH[..3] {
         step(&mut sample, job, *to);
@@ -113,7 +113,8 @@ fn steps_have_an_order_and_late_ones_change_nothing() {
     let unknown =
         Command::AdvanceRestore { job: JobId(1), from: "PENDING".to_owned(), to: RestoreStep::Snapshoting, now_ms: 1 };
     sample.refuses(&unknown, ErrorKind::NotFound, "job 1");
-    sample.refuses(&Command::DownloadDone { job: JobId(1), parts: vec![] }, ErrorKind::NotFound, "job 1");
+    let unknown = Command::DownloadDone { job: JobId(1), parts: Vec::new(), bytes: Vec::new() };
+    sample.refuses(&unknown, ErrorKind::NotFound, "job 1");
 }
 
 #[test]
@@ -583,4 +584,69 @@ fn of_backups_and_restores_together_the_last_ones_are_remembered() {
     let mut kept: Vec<JobId> = sample.state.backups.keys().chain(sample.state.restores.keys()).copied().collect();
     kept.sort_unstable();
     assert_eq!(kept, jobs[3..]);
+}
+
+#[test]
+fn a_mirror_replaces_everything_whatever_its_name_or_kind() {
+    let mut sample = Sample::new();
+    let view = View {
+        id: TableId(0),
+        name: "t".to_owned(),
+        columns: Vec::new(),
+        query: "SELECT 1".to_owned(),
+        comment: String::new(),
+        created_ms: 0,
+    };
+    let options = RestoreOptions { mirror: true, recycle: true, settles: true, ..RestoreOptions::default() };
+    let views = vec![RestoreView { view, replaces: false }];
+    let command =
+        Command::CreateRestore(NewRestore { views, options, ..new(&sample, vec![target(&sample, "u", None)]) });
+    let mixed = State { rules: feature_version::PROTECTION, ..sample.state.clone() };
+    assert!(feature_version::check(&mixed, &command).is_err());
+    let job = JobId(sample.create(&command));
+    let later = sample.new_table("later");
+    sample.create(&Command::CreateTable(later));
+    switch_now(&mut sample, job);
+    let database = &sample.state.databases[&sample.db];
+    assert_eq!(database.tables.values().map(|table| table.name.as_str()).collect::<Vec<_>>(), ["u"]);
+    assert!(database.view("t").is_some());
+    assert_eq!(sample.state.bin.values().map(|entry| entry.what.name()).collect::<Vec<_>>(), ["t", "later"]);
+}
+
+#[test]
+fn purged_tablets_skip_the_bin_and_stay_claimed_until_the_cleanup() {
+    for whole in [false, true] {
+        let mut sample = Sample::new();
+        let old: Vec<TabletId> = sample.table().tablets().map(|(_, tablet)| tablet.id).collect();
+        let (into, replaces) = if whole { (None, Some(sample.table)) } else { (Some(sample.table), None) };
+        let wanted = RestoreTarget { replaces, ..target(&sample, "t", into) };
+        let options = RestoreOptions { purge: true, recycle: true, ..RestoreOptions::default() };
+        let job = start_with(&mut sample, options, vec![wanted]);
+        switch_now(&mut sample, job);
+        step(&mut sample, job, RestoreStep::Finished);
+        let claimed = |sample: &Sample| old.iter().filter(|id| sample.state.claimed_tablets().contains(id)).count();
+        assert_eq!((claimed(&sample), sample.state.bin.len()), (4, 0));
+        assert!(sample.state.running_job(sample.db).is_none());
+        sample.ok(&Command::JobCleaned { job });
+        assert_eq!((claimed(&sample), sample.state.claimed_tablets().len()), (0, 4));
+    }
+}
+
+#[test]
+fn bytes_are_counted_once_per_task_and_outlive_the_cleanup() {
+    let mut sample = Sample::new();
+    let options = RestoreOptions { transfer: Some(TransferPlan::default()), ..RestoreOptions::default() };
+    let wanted = target(&sample, "copy", None);
+    let job = start_with(&mut sample, options, vec![wanted]);
+    BEFORE_SWITCH[..3].iter().for_each(|to| step(&mut sample, job, *to));
+    let one = RestoredBytes { downloaded: 1, peer_copied: 2, reused: 3 };
+    for parts in [vec![1], vec![1, 2]] {
+        sample.ok(&Command::DownloadDone { job, bytes: vec![one; parts.len()], parts });
+    }
+    for to in [RestoreStep::Commit, RestoreStep::Committing, RestoreStep::Finished] {
+        step(&mut sample, job, to);
+    }
+    sample.ok(&Command::JobCleaned { job });
+    let kept: Vec<RestoredBytes> = sample.state.restores[&job].restored.values().copied().collect();
+    assert_eq!(kept, [RestoredBytes { downloaded: 2, peer_copied: 4, reused: 6 }]);
 }

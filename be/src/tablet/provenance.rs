@@ -1,0 +1,48 @@
+//! What a restored tablet remembers of its snapshot, so that a later restore can reuse rowsets that were compacted since.
+
+use serde::{Deserialize, Serialize};
+
+/// The snapshot's tablet that a tablet was restored from. Advisory: losing it only makes a restore download more.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Provenance {
+    /// The leader's name for the source tablet.
+    pub(crate) source_key: Option<u64>,
+    /// Up to this version, the tablet has the rows that `pieces` describe. 0 if they describe nothing.
+    pub(crate) version: u64,
+    /// The snapshot's rowsets with files and its DELETEs, sorted.
+    pub(crate) pieces: Vec<Piece>,
+    /// Bytes by source, so that a repeated task gives the same result.
+    pub(crate) downloaded: u64,
+    pub(crate) peer_copied: u64,
+    pub(crate) reused: u64,
+}
+
+/// A rowset or a DELETE.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Piece {
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+    /// 128 bits of a BLAKE3 over the hashes of the files, or over the conditions.
+    digest: u128,
+}
+
+impl Piece {
+    pub(crate) fn new(from: u64, to: u64, content: &str) -> Piece {
+        let hash = blake3::hash(content.as_bytes());
+        Piece { from, to, digest: hash.as_bytes()[..16].iter().fold(0, |digest, byte| digest << 8 | u128::from(*byte)) }
+    }
+}
+
+impl Provenance {
+    /// Whether both describe these versions, and with the same pieces.
+    pub(crate) fn agrees(&self, other: &Provenance, from: u64, to: u64) -> bool {
+        let overlaps = |piece: &&Piece| piece.from <= to && from <= piece.to;
+        to <= self.version.min(other.version)
+            && self.pieces.iter().filter(overlaps).eq(other.pieces.iter().filter(overlaps))
+    }
+
+    /// The rowsets no longer correspond to the pieces.
+    pub(crate) fn forget_pieces(&mut self) {
+        (self.version, self.pieces) = (0, Vec::new());
+    }
+}

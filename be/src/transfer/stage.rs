@@ -1,0 +1,148 @@
+//! The directory of a tablet that is being restored: its disk, the links to local files, and its meta. Blocking.
+
+use crate::snapshot::RunId;
+use crate::sync;
+use crate::tablet::convert::convert;
+use crate::tablet::layout::meta_file;
+use crate::tablet::{DataFile, Disk, Promise, TabletMeta, TabletStore};
+use crate::task::TaskContext;
+use crate::transfer::local::{Donor, LocalFile, Search};
+use crate::transfer::restored_meta::{Wanted, name_of};
+use crate::transfer::verified;
+use coffer_proto::v1;
+use coffer_stdx::error::Context;
+use coffer_stdx::fsx::Batch;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_table::Schema;
+use std::collections::{BTreeMap, HashMap};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+/// What the tablets of one run of a task share.
+#[derive(Clone)]
+pub(super) struct Staging {
+    pub(super) ctx: TaskContext,
+    pub(super) job: u64,
+    pub(super) run: RunId,
+    /// As in [`v1::DownloadTablets`].
+    pub(super) same_lineage: bool,
+    pub(super) standby: bool,
+}
+
+/// A tablet in its temporary directory.
+pub(super) struct Staged {
+    pub(super) tmp: PathBuf,
+    pub(super) meta: TabletMeta,
+    /// The files that are still to be fetched.
+    pub(super) missing: Vec<DataFile>,
+    pub(super) missing_bytes: u64,
+    disk: Arc<Disk>,
+    convert_to: Option<Schema>,
+    /// Room on its disk that others should not count on.
+    _promise: Promise,
+}
+
+impl Staging {
+    /// Makes the temporary directory, with the files that donors have.
+    pub(super) fn begin(&self, target: &v1::RestoreTablet, wanted: Wanted, room: &Mutex<Room>) -> Result<Staged> {
+        let donors = Donor::open(&self.ctx.store, &target.donor_tablet_ids);
+        let original = (self.same_lineage && !wanted.converted).then_some(target.source_tablet_id);
+        let search = Search { ctx: &self.ctx, donors: &donors, original, standby: self.standby };
+        let (meta, local) = search.run(wanted.meta)?;
+        let (disk, promise) = choose_disk(&meta, &local, &mut sync::lock(room)).context(|| name_of(target))?;
+        let tmp = self.run.tmp(&disk.layout().restore_tablet(self.job, target.tablet_id));
+        fs::create_dir(&tmp).context(|| format!("create directory {}", tmp.display()))?;
+        let mut missing = Vec::new();
+        for file in meta.files() {
+            let linked = local.get(&file.name).map(|found| link_or_copy(&found.path, &tmp.join(&file.name)));
+            match linked {
+                None => missing.push(file.clone()),
+                // The next try does without this donor.
+                Some(Err(error)) if error.kind() == ErrorKind::NotFound => {
+                    return Err(Error::unavailable(format!("a local file was removed while it was reused: {error}")));
+                }
+                Some(linked) => linked?,
+            }
+        }
+        let missing_bytes = missing.iter().map(|file| file.bytes).sum();
+        Ok(Staged { tmp, meta, missing, missing_bytes, disk, convert_to: wanted.convert_to, _promise: promise })
+    }
+
+    /// All files are there: writes the meta, and adds the rename that completes the tablet to the batch of its disk.
+    pub(super) fn finish(&self, staged: &mut Staged, batches: &mut BTreeMap<PathBuf, Batch>) -> Result<()> {
+        let Staged { tmp, meta, missing, disk, convert_to, .. } = staged;
+        if let Some(schema) = convert_to {
+            let converted = convert(tmp, meta, schema, || self.ctx.check());
+            *meta = converted.context(|| format!("rewrite tablet {} for the existing table", meta.tablet_id))?;
+        } else if self.standby {
+            for file in missing.iter() {
+                let path = tmp.join(&file.name);
+                verified::insert(&fs::metadata(&path).context(|| format!("look at {}", path.display()))?, file);
+            }
+        }
+        // With a boundary after every rowset nothing is merged. The first load replaces the boundaries.
+        meta.boundaries = meta.rowsets.iter().filter(|_| self.standby).map(|rowset| rowset.to).collect();
+        let path = meta_file(tmp);
+        fs::write(&path, meta.encode()?).context(|| format!("write {}", path.display()))?;
+        let dir = disk.layout().restore_tablet(self.job, meta.tablet_id);
+        batches.entry(disk.root().to_owned()).or_default().rename(tmp, &dir);
+        Ok(())
+    }
+}
+
+/// The disk on which the fewest bytes must be written, or else the one with the most space.
+fn choose_disk(meta: &TabletMeta, local: &HashMap<String, LocalFile>, room: &mut Room) -> Result<(Arc<Disk>, Promise)> {
+    let mut linkable: BTreeMap<&Path, (u64, &Arc<Disk>)> = BTreeMap::new();
+    for (file, LocalFile { disk, .. }) in meta.files().filter_map(|file| Some((file, local.get(&file.name)?))) {
+        linkable.entry(disk.root()).or_insert((0, disk)).0 += file.bytes;
+    }
+    let best = linkable.into_values().max_by_key(|(bytes, _)| *bytes);
+    best.and_then(|(linked, disk)| room.take_on(disk, meta.bytes() - linked))
+        .map_or_else(|| room.take(meta.bytes()), Ok)
+}
+
+/// A file on another file system, or with too many links, is copied.
+fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
+    let copy = || std::io::copy(&mut fs::File::open(from)?, &mut fs::File::create_new(to)?).map(drop);
+    fs::hard_link(from, to)
+        .or_else(|_| copy())
+        .context(|| format!("link or copy {} to {}", from.display(), to.display()))
+}
+
+/// Space on the disks, less what this batch has planned and not written yet; and what others had promised to write before it.
+pub(super) struct Room {
+    disks: Vec<(Arc<Disk>, u64, u64)>,
+}
+
+impl Room {
+    pub(super) fn new(store: &TabletStore) -> Room {
+        Room { disks: store.usable_disks().map(|disk| (disk.clone(), disk.room(), disk.promised_bytes())).collect() }
+    }
+
+    /// This disk, if `bytes` fit on it.
+    fn take_on(&mut self, wanted: &Arc<Disk>, bytes: u64) -> Option<(Arc<Disk>, Promise)> {
+        let (disk, left, _) =
+            self.disks.iter_mut().find(|(disk, left, _)| Arc::ptr_eq(disk, wanted) && *left >= bytes)?;
+        *left -= bytes;
+        Some((disk.clone(), disk.promise(bytes)))
+    }
+
+    /// The disk with the most space left, if `bytes` fit. What other batches have promised to write counts where there is a
+    /// choice; it is no reason to refuse, as some of it may be written by now.
+    fn take(&mut self, bytes: u64) -> Result<(Arc<Disk>, Promise)> {
+        let best =
+            |(_, left, promised): &&mut (Arc<Disk>, u64, u64)| (*left >= bytes, left.saturating_sub(*promised), *left);
+        let Some((disk, left, _)) = self.disks.iter_mut().max_by_key(best) else {
+            return Err(Error::unavailable("no data directory of this backend works"));
+        };
+        if *left < bytes {
+            let root = disk.root().display();
+            return Err(Error::no_space(format!(
+                "{bytes} bytes are needed, {root} has {left} left: free or add space"
+            )));
+        }
+        *left -= bytes;
+        Ok((disk.clone(), disk.promise(bytes)))
+    }
+}

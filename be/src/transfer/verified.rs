@@ -1,0 +1,47 @@
+//! Files of standby tablets that a restore has hashed, so that the time of the next one does not grow with the database.
+//!
+//! A file is known by its inode, which its hard links share. It is hashed again after a modification, after a restart, and
+//! when its entry expires. Entries expire at different times, so that no single restore hashes everything.
+
+use crate::sync;
+use crate::tablet::DataFile;
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+/// Most files that are remembered.
+const MAX_FILES: usize = 1 << 20;
+/// An entry lasts from one hour to this many.
+const MAX_HOURS: u64 = 24;
+
+/// When each entry expires.
+static EXPIRY: Mutex<BTreeMap<[u8; 32], Instant>> = Mutex::new(BTreeMap::new());
+
+fn key(stat: &Metadata, file: &DataFile) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    for number in [stat.dev(), stat.ino(), stat.len(), stat.mtime() as u64, stat.mtime_nsec() as u64] {
+        hasher.update(&number.to_le_bytes());
+    }
+    hasher.update(file.blake3.as_bytes()).finalize().into()
+}
+
+/// Whether the file with this `stat` was found to have the hash of `file`.
+pub(super) fn contains(stat: &Metadata, file: &DataFile) -> bool {
+    sync::lock(&EXPIRY).get(&key(stat, file)).is_some_and(|expiry| Instant::now() < *expiry)
+}
+
+/// The file with this `stat` has the hash of `file`.
+pub(super) fn insert(stat: &Metadata, file: &DataFile) {
+    let key = key(stat, file);
+    let seconds =
+        3_600 + u64::from(u32::from_le_bytes([key[28], key[29], key[30], key[31]])) % ((MAX_HOURS - 1) * 3_600);
+    let mut expiry = sync::lock(&EXPIRY);
+    if expiry.len() >= MAX_FILES {
+        // Keys are hashes, so this evicts at random.
+        let evicted = expiry.range(key..).chain(expiry.range(..key)).next().map(|(evicted, _)| *evicted);
+        expiry.remove(&evicted.unwrap_or(key));
+    }
+    expiry.insert(key, Instant::now() + Duration::from_secs(seconds));
+}

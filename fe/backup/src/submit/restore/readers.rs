@@ -1,0 +1,73 @@
+//! Chooses the replica of each restored tablet that reads the repository. Pure.
+//!
+//! The tablets of a manifest part are neighbours in their packs, so they go to as few backends as a fair share allows. Those
+//! read long ranges without gaps. A replica with a donor is preferred, since it may have nothing to read.
+
+use super::donors::Donors;
+use super::sizes::Listing;
+use coffer_fe_meta::catalog::job::RestoreTarget;
+use coffer_proto::ids::BackendId;
+use std::collections::{BTreeMap, HashMap};
+
+/// The value of [`TransferPlan::readers`](coffer_fe_meta::catalog::job::TransferPlan::readers).
+pub fn choose(targets: &[RestoreTarget], listing: &Listing, donors: &Donors<'_>) -> Vec<u32> {
+    let tablets = targets.iter().flat_map(|target| target.table.tablets().zip(&target.sources));
+    let mut by_source: HashMap<u64, Vec<(usize, &[BackendId])>> = HashMap::new();
+    let (mut readers, mut load) = (Vec::new(), BTreeMap::new());
+    for ((_, tablet), (_, source)) in tablets {
+        by_source.entry(source.0).or_default().push((readers.len(), &tablet.replicas));
+        load.extend(tablet.replicas.iter().map(|backend| (*backend, 0_u64)));
+        readers.push(0);
+    }
+    let total = listing.iter().flatten().map(|(_, size)| size.bytes).fold(0, u64::saturating_add);
+    // A quarter above the average, so that parts of about equal size stay whole.
+    let fair = (total / load.len().max(1) as u64).saturating_add(1).saturating_mul(5) / 4;
+    for part in listing {
+        let before = load.clone();
+        for (source, size) in part {
+            for (position, replicas) in by_source.get(source).into_iter().flatten() {
+                let rank = |(_, backend): &(u32, &BackendId)| {
+                    let excess = load[*backend].saturating_add(1).saturating_sub(fair);
+                    (!donors.is_on(*source, **backend), excess, before[*backend], **backend)
+                };
+                let Some((reader, backend)) = (0..).zip(*replicas).min_by_key(rank) else { continue };
+                readers[*position] = reader;
+                load.entry(*backend).and_modify(|load| *load = load.saturating_add(size.bytes));
+            }
+        }
+    }
+    readers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::submit::restore::fixtures::planned;
+    use crate::submit::restore::sizes::Size;
+    use coffer_fe_meta::fixtures::{database, table};
+    use coffer_fe_schema::placement::Places;
+
+    /// The reading backend of each of twelve tablets with three replicas, whose manifest part is their number modulo `parts`.
+    fn readers(parts: usize) -> Vec<u64> {
+        let mut saved = table("b", &["p1", "p2", "p3", "p4", "p5", "p6"]);
+        saved.partitions.values_mut().for_each(|partition| partition.replication_num = 3);
+        let targets = planned(&database(vec![saved]), &mut Places::new([1, 2, 3].map(|id| (BackendId(id), 0))));
+        let mut listing = vec![Vec::new(); parts];
+        for (at, (_, source)) in targets[0].sources.iter().enumerate() {
+            listing[at % parts].push((source.0, Size { bytes: 100, files: 1 }));
+        }
+        let chosen = choose(&targets, &listing, &Donors::default());
+        targets[0].table.tablets().zip(chosen).map(|((_, tablet), at)| tablet.replicas[at as usize].0).collect()
+    }
+
+    #[test]
+    fn a_part_is_read_by_one_backend() {
+        assert_eq!(readers(3), [1, 2, 3].repeat(4));
+    }
+
+    #[test]
+    fn a_single_part_is_shared_in_runs() {
+        let readers = readers(1);
+        assert!(readers.is_sorted() && readers.iter().filter(|backend| **backend == 1).count() <= 6, "{readers:?}");
+    }
+}
