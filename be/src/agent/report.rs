@@ -1,12 +1,13 @@
 //! What the leader is told without asking: who we are, how the disks are, which tablets we hold.
 
 use crate::limits::REPORT_TABLETS;
-use crate::tablet::{Disk, TabletStore};
+use crate::tablet::{Disk, TabletMeta, TabletStore};
 use crate::task::stat;
 use coffer_proto::v1;
 use coffer_stdx::Result;
 use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// Facts that do not change while the process lives.
 #[derive(Debug, Clone)]
@@ -64,20 +65,28 @@ pub fn heartbeat(store: &TabletStore, running_tasks: usize) -> v1::BackendHeartb
 /// A full report in messages of bounded size; also brings the disks' data bytes up to date.
 pub fn tablets(store: &TabletStore) -> Vec<v1::TabletReport> {
     let mut stats = Vec::new();
-    let mut bytes: HashMap<PathBuf, u64> = HashMap::new();
+    let mut metas: HashMap<PathBuf, Vec<Arc<TabletMeta>>> = HashMap::new();
     for tablet in store.tablets() {
-        let stat = stat(&tablet);
-        *bytes.entry(tablet.disk().root().to_owned()).or_default() += stat.bytes;
-        stats.push(stat);
+        metas.entry(tablet.disk().root().to_owned()).or_default().push(tablet.meta());
+        stats.push(stat(&tablet));
     }
     for (tablet_id, bad) in store.bad_tablets() {
         let path = bad.path.display().to_string();
         stats.push(v1::TabletStat { tablet_id, path, bad: true, ..Default::default() });
     }
     for disk in store.disks() {
-        disk.set_data_bytes(bytes.get(disk.root()).copied().unwrap_or(0));
+        disk.set_data_bytes(metas.get(disk.root()).map_or(0, |metas| data_bytes(metas)));
     }
     in_parts(stats)
+}
+
+/// The bytes of one disk's tablets. Files that a restore has linked count once; their hashes stand in for their inodes.
+fn data_bytes(metas: &[Arc<TabletMeta>]) -> u64 {
+    let linking = metas.iter().filter(|meta| meta.provenance.as_ref().is_some_and(|provenance| provenance.reused > 0));
+    let linked: HashMap<&str, u64> =
+        linking.flat_map(|meta| meta.files()).map(|file| (&*file.blake3, file.bytes)).collect();
+    let others = metas.iter().flat_map(|meta| meta.files()).filter(|file| !linked.contains_key(&*file.blake3));
+    others.map(|file| file.bytes).chain(linked.values().copied()).sum()
 }
 
 fn in_parts(stats: Vec<v1::TabletStat>) -> Vec<v1::TabletReport> {

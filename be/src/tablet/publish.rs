@@ -79,7 +79,8 @@ impl TabletStore {
             match self.plan(publish, tablet) {
                 Ok(Planned::Done) => done.push(tablet.tablet_id),
                 Ok(Planned::Step(disk, mut step)) => {
-                    step.meta.boundaries = boundaries.get(&tablet.partition_id).cloned().unwrap_or_default();
+                    let of_backups = boundaries.get(&tablet.partition_id).filter(|versions| !versions.is_empty());
+                    step.meta.boundaries = of_backups.cloned().unwrap_or_else(|| restore_boundaries(&step.meta));
                     disks.entry(disk.root().to_owned()).or_insert_with(|| (disk, Vec::new())).1.push(*step);
                 }
                 Err(error) => failures.push((tablet.tablet_id, error)),
@@ -162,6 +163,14 @@ impl TabletStore {
         }
         Ok(())
     }
+}
+
+/// Until its first backup, a restored tablet keeps the version that it was restored at, so that restoring that snapshot again
+/// downloads nothing. The current version takes the two firm places, so a key model may still merge across the restored one.
+fn restore_boundaries(meta: &TabletMeta) -> Vec<u64> {
+    let restored =
+        meta.provenance.as_ref().map(|provenance| provenance.version).filter(|version| *version > FIRST_VERSION);
+    restored.map(|version| vec![version, meta.version, meta.version]).unwrap_or_default()
 }
 
 /// Put the staged files in the tablet's directory: links on the same disk, else copies, which the sync before the meta

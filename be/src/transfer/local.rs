@@ -105,7 +105,8 @@ impl Search<'_> {
         self.ctx.check().ok()?;
         let path = donor.path(file);
         let stat = std::fs::metadata(&path).ok()?;
-        if !(self.standby && verified::contains(&stat, file)) {
+        // A bad donor has a damaged file, whatever an earlier restore found.
+        if !(self.standby && donor.pin.is_some() && verified::contains(&stat, file)) {
             if hash_file(&path).ok()? != file.blake3 {
                 if let Some(pin) = &donor.pin {
                     self.ctx.store.mark_file_bad(pin.tablet(), &file.name, changed_bytes(&file.name).message());

@@ -87,6 +87,12 @@ async fn local_files_are_linked_and_a_damaged_one_is_downloaded() {
     assert_eq!(backend.restore(reusing(work.clone(), 0, 100)).await, [0, 0, bytes]);
     let (file, path) = backend.first_file(10);
     assert_eq!(std::fs::metadata(&path).unwrap().nlink(), 3, "the tablet, the backup and the restored tablet");
+    crate::agent::report::tablets(&backend.ctx.store);
+    assert_eq!(
+        backend.ctx.store.disks().iter().map(|disk| disk.data_bytes()).sum::<u64>(),
+        bytes,
+        "links take no space"
+    );
     flip_a_byte(&path);
     let damaged = hash_file(&path).unwrap();
     for to in [200, 300] {
@@ -114,6 +120,23 @@ async fn a_standby_is_not_compacted_and_hashes_a_file_again_once_it_was_modified
     // The clock of the file system may not have ticked since the download.
     std::fs::File::open(&path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
     assert_eq!(backend.restore(reusing(work, 200, 300)).await, [file.bytes, 0, bytes - file.bytes]);
+}
+
+#[tokio::test]
+async fn later_loads_are_not_merged_into_what_was_restored() {
+    let backend = Backend::new().await;
+    backend.restore(backend.download_work(&backed_up(&backend).await, &ALL)).await;
+    for version in 4..12 {
+        let store = &backend.ctx.store;
+        let mut writer = LoadWriter::begin(store, version).unwrap();
+        let staged = writer.dir(110).unwrap();
+        writer.add(110, rowset::write_file(&staged, &schema(), &[batch(&[1])]).unwrap());
+        writer.finish().unwrap();
+        let tablets = vec![PublishTablet { tablet_id: 110, partition_id: 8, version, rows_expected: true }];
+        let publish = Publish { transaction_id: version, table_id: 7, schema: schema(), delete: None, tablets };
+        assert!(store.publish(&publish).is_empty());
+    }
+    assert_eq!(policy::choose(&backend.meta(110), &[], Size::Small), Some(2..10));
 }
 
 #[tokio::test]

@@ -225,7 +225,7 @@ mod tests {
             ("clean_tables", "1", "Invalid boolean property clean_tables value: 1"),
             ("force_replace", "true", "force_replace can only be used with atomic_restore"),
             ("is_being_synced", "true", "restore property is_being_synced is not supported"),
-            ("storage_medium", "tape", "Invalid storage_medium value: tape; it is hdd, ssd, same_with_upstream"),
+            ("storage_medium", "tape", "Invalid storage_medium value: tape; use hdd, ssd, same_with_upstream"),
             ("storage_vault_name", "v", "restore property storage_vault_name is not supported"),
             ("colour", "blue", "Unknown restore job properties: [colour]"),
         ] {

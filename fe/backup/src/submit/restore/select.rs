@@ -173,7 +173,7 @@ mod tests {
         );
         assert!(nothing_excluded(&meta(), &Objects::All, "s").is_empty());
         let error = choice(Objects::Exclude(vec![named("a", &[], None), named("b", &["p1", "p2"], None)])).unwrap_err();
-        assert_eq!(error, "nothing of snapshot s is left to restore");
+        assert_eq!(error, "nothing of snapshot s is left to restore; check ON and EXCLUDE");
     }
 
     #[test]
