@@ -407,8 +407,12 @@ impl Layout {
 
     /// A pack.
     pub fn pack(&self, id: &PackId) -> String {
+        format!("{}/{id}", self.pack_folder(id))
+    }
+
+    pub(crate) fn pack_folder(&self, id: &PackId) -> String {
         let lane = id.0[8];
-        format!("{}/{lane:02x}/{id}", self.job_packs(&id.prefix()))
+        format!("{}/{lane:02x}", self.job_packs(&id.prefix()))
     }
 
     /// The folder with all packs of one job.

@@ -92,7 +92,10 @@ impl Repository {
             packs.retain(|pack, _| jobs.contains(&pack.prefix()));
             return Ok(packs);
         }
-        let folders = jobs.iter().map(|job| self.layout.job_packs(job)).collect();
+        self.packs_in(jobs.iter().map(|job| self.layout.job_packs(job)).collect()).await
+    }
+
+    pub(crate) async fn packs_in(&self, folders: Vec<String>) -> Result<Packs> {
         let listed = concurrently(folders, |folder| self.packs_below(folder, usize::MAX).boxed()).await?;
         Ok(listed.into_iter().flatten().flatten().collect())
     }

@@ -47,7 +47,7 @@ pub struct Repository {
     /// Encrypts and decrypts if there is a master key.
     pub(crate) store: Arc<dyn Store>,
     /// The storage itself.
-    raw: Arc<dyn Store>,
+    pub(crate) raw: Arc<dyn Store>,
     master: Option<MasterKey>,
     pub(crate) layout: Layout,
     info: RepositoryInfo,

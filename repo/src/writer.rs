@@ -14,16 +14,23 @@ use crate::snapshots::Folder;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{ByteStream, PutOptions, from_bytes};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 impl Repository {
-    /// Write one pack of `bytes` bytes; it must not exist. Checks afterwards that the store has all of it.
+    /// Write one pack of `bytes` bytes; it must not exist. [`Repository::missing_pack`] confirms many of them at once.
     pub async fn put_pack(&self, id: &PackId, body: PackBody, bytes: u64) -> Result<()> {
         let path = self.layout.pack(id);
         let failure = body.failure();
         let options = PutOptions { create_new: true, length_hint: Some(bytes) };
-        self.put(&path, Box::pin(body), options, &failure).await?;
-        self.expect_size(&path, bytes).await
+        self.put(&path, Box::pin(body), options, &failure).await
+    }
+
+    /// The first of these packs that is missing or has another size. Takes one listing per folder, and the packs of one
+    /// upload task share a folder.
+    pub async fn missing_pack(&self, packs: &[(PackId, u64)]) -> Result<Option<PackId>> {
+        let folders: BTreeSet<String> = packs.iter().map(|(id, _)| self.layout.pack_folder(id)).collect();
+        let found = self.packs_in(folders.into_iter().collect()).await?;
+        Ok(packs.iter().find(|(id, bytes)| found.get(id).is_none_or(|stat| stat.bytes != *bytes)).map(|(id, _)| *id))
     }
 
     /// Whether a pack is there with this size.
@@ -98,13 +105,13 @@ impl Repository {
         let length = bytes.len() as u64;
         self.put_object(&snapshot, &object, from_bytes(bytes), length).await?;
         let after = self.folder(&info.label).await?;
-        let infos = after.iter().map(|(other, _)| other).filter(|other| other.kind == ObjectKind::Info);
-        if !infos.eq([&object]) || check_complete(info, &after).is_err() {
+        let infos = after.iter().filter(|(other, _)| other.kind == ObjectKind::Info);
+        if !infos.eq([&(object.clone(), length)]) || check_complete(info, &after).is_err() {
             let path = self.layout.snapshot_object(&info.label, &object.name());
             self.delete(path, false).await.context(|| format!("withdraw snapshot {snapshot}"))?;
             return Err(Error::unavailable(format!(
-                "snapshot {snapshot} was not found alone and whole after it was completed: another cluster writes this label, or \
-                 the repository was unmounted"
+                "snapshot {snapshot} was withdrawn because its folder changed during the commit: check that no other \
+                 cluster writes this label and that the repository stays mounted"
             )));
         }
         Ok(object.name())
@@ -134,8 +141,7 @@ impl Repository {
         let path = self.layout.snapshot_object(snapshot.label(), &object.name());
         let options = PutOptions { create_new: false, length_hint: Some(bytes) };
         let (body, failure) = Failure::watch(body);
-        self.put(&path, body, options, &failure).await?;
-        self.expect_size(&path, bytes).await
+        self.put(&path, body, options, &failure).await
     }
 
     /// Writes or replaces an object that fits in memory.
@@ -147,8 +153,10 @@ impl Repository {
     /// Put an object whose body tells in `failure` why it ended early. The error says which side failed: where the bytes
     /// came from, whose kind it keeps, or the storage.
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions, failure: &Failure) -> Result<()> {
-        // Without its file system a mount point takes the bytes and hides them later, or refuses them as if for good.
-        self.check_there().await.context(|| format!("write '{path}'"))?;
+        // An unmounted mount point would accept the bytes and hide them once its file system is back.
+        if self.raw.may_be_mount_point() {
+            self.check_there().await.context(|| format!("write '{path}'"))?;
+        }
         let put = self.store.put(path, body, options).await;
         if put.as_ref().is_err_and(|error| !error.kind().is_transient())
             && let Err(away) = self.check_there().await
@@ -156,21 +164,18 @@ impl Repository {
         {
             return Err(away).context(|| format!("write '{path}'"));
         }
-        match failure.get() {
+        let stored = match failure.get() {
             // The store may have wrapped it; the cause is what people need.
-            Some(cause) => Err(cause).context(|| format!("read the bytes for '{path}'")),
-            None => put.map_err(of_storage).context(|| format!("write '{path}'")).map(drop),
+            Some(cause) => return Err(cause).context(|| format!("read the bytes for '{path}'")),
+            None => put.map_err(of_storage).context(|| format!("write '{path}'"))?.bytes,
+        };
+        match options.length_hint.filter(|bytes| *bytes != stored) {
+            // The sender's bytes are intact, so another attempt may succeed.
+            Some(bytes) => Err(Error::unavailable(format!(
+                "'{path}' has {stored} bytes in the storage after {bytes} were written"
+            ))),
+            None => Ok(()),
         }
-    }
-
-    async fn expect_size(&self, path: &str, bytes: u64) -> Result<()> {
-        let found = self.store.stat(path).await.map_err(of_storage);
-        let found = found.context(|| format!("look at '{path}' after writing it"))?.bytes;
-        if found == bytes {
-            return Ok(());
-        }
-        // What was sent is as it should be, so this is not a fault of the sender's bytes; writing again may help.
-        Err(Error::unavailable(format!("'{path}' has {found} bytes in the storage after {bytes} were written")))
     }
 }
 

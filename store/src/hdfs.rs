@@ -56,7 +56,7 @@ use walk::{Depth, Walk};
 const AHEAD_BYTES: u64 = 6 << 20;
 /// Bytes asked of a DataNode at once when there is not.
 const SMALL_PIECE_BYTES: u64 = 1 << 20;
-/// Packets of HDFS, 64 KiB each, that are handed on together: each time costs a timer and a way between threads.
+/// HDFS packets of 64 KiB that are joined into one chunk. The copy costs less than a message and a write for each.
 const PACKETS_AT_ONCE: usize = 8;
 /// Times that which wait for a reader beyond that.
 const BATCHES_AHEAD: usize = 1;
@@ -243,7 +243,7 @@ struct Reading {
 
 impl Reading {
     /// Send the range; ends early when nobody listens.
-    async fn run(mut self, batches: mpsc::Sender<Result<Vec<Bytes>>>) {
+    async fn run(mut self, batches: mpsc::Sender<Result<Bytes>>) {
         loop {
             let piece = self.next_piece(&batches).await;
             let ended = piece.is_err();
@@ -257,7 +257,7 @@ impl Reading {
     }
 
     /// One piece. The error is none when nobody listens.
-    async fn next_piece(&mut self, batches: &mpsc::Sender<Result<Vec<Bytes>>>) -> Result<(), Option<Error>> {
+    async fn next_piece(&mut self, batches: &mpsc::Sender<Result<Bytes>>) -> Result<(), Option<Error>> {
         let length = (self.rest.end - self.rest.start).min(self.piece_bytes);
         let piece = self.reader.read_range_stream(self.rest.start as usize, length as usize);
         let piece = piece.ready_chunks(PACKETS_AT_ONCE);
@@ -282,7 +282,10 @@ impl Reading {
                             }
                         }
                     }
-                    batches.send(Ok(batch)).await.map_err(|_| None)?;
+                    if !batch.is_empty() {
+                        let joined = if batch.len() == 1 { batch.remove(0) } else { batch.concat().into() };
+                        batches.send(Ok(joined)).await.map_err(|_| None)?;
+                    }
                     if fault.is_some() {
                         return Err(fault);
                     }
@@ -300,6 +303,10 @@ impl Reading {
 
 #[async_trait]
 impl Store for HdfsStore {
+    fn may_be_mount_point(&self) -> bool {
+        false
+    }
+
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         let target = self.place.path(path)?;
         if options.create_new && self.place.look(&target).await?.is_some() {
@@ -338,7 +345,7 @@ impl Store for HdfsStore {
                 None => task.ended().await.err().map(|error| (Err(error), None)),
             }
         });
-        Ok(batches.map_ok(|batch| stream::iter(batch.into_iter().map(Ok))).try_flatten().boxed())
+        Ok(batches.boxed())
     }
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {

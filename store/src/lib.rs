@@ -93,6 +93,11 @@ pub trait Store: Send + Sync + Debug {
         false
     }
 
+    /// Whether the location may be a mount point, which accepts writes even while its file system is not mounted.
+    fn may_be_mount_point(&self) -> bool {
+        true
+    }
+
     /// The Object Lock state of an object. A storage without Object Lock reports none, even for a missing object.
     async fn lock_state(&self, _path: &str) -> Result<LockState> {
         Ok(LockState::default())

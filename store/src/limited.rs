@@ -25,6 +25,10 @@ impl Limited {
 
 #[async_trait]
 impl Store for Limited {
+    fn may_be_mount_point(&self) -> bool {
+        self.inner.may_be_mount_point()
+    }
+
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         let limits = Arc::clone(&self.limits);
         let paced = body.and_then(move |chunk| {

@@ -277,6 +277,10 @@ impl Store for RemoteStore {
         asked.await.map(|_| ()).context(|| format!("rename '{from}' to '{to}'"))
     }
 
+    fn may_be_mount_point(&self) -> bool {
+        self.storage.location.split_once("://").is_none_or(|(scheme, _)| scheme == "file")
+    }
+
     fn take_other_way(&self, tried: usize) -> bool {
         self.brokers.pass_over(tried)
     }

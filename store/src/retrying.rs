@@ -130,6 +130,10 @@ impl Store for Retrying {
         self.policy.run_within(GIVE_UP_AFTER, || self.inner.purge(path, recursive)).await
     }
 
+    fn may_be_mount_point(&self) -> bool {
+        self.inner.may_be_mount_point()
+    }
+
     fn take_other_way(&self, tried: usize) -> bool {
         self.inner.take_other_way(tried)
     }

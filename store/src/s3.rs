@@ -11,9 +11,10 @@
 //! A service that does not answer is given up after less than twenty seconds; one that is slow with bytes is not, as long as
 //! they move (`moving`).
 //!
-//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts`, `cut` | `client`, `dialect`,
+//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `buffers` | `cut`, `client`, `dialect`,
 //! `moving` | `copy`, `locks`, `sweep`, `upload`.
 
+mod buffers;
 mod client;
 mod copy;
 mod cut;
@@ -310,6 +311,10 @@ fn milliseconds(at: Option<&DateTime>) -> u64 {
 
 #[async_trait]
 impl Store for S3Store {
+    fn may_be_mount_point(&self) -> bool {
+        false
+    }
+
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
         let key = self.inner.key(path)?;
         if options.create_new {

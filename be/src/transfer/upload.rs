@@ -264,20 +264,21 @@ impl Uploader<'_> {
         }
     }
 
-    /// Look at everything once more, beside `__repo_info`: what was written while a file system was not mounted is hidden when it
-    /// is again. The next try sends what lacks.
+    /// Confirm that everything is stored: files written to an unmounted mount point are hidden once it is mounted again.
+    /// The next attempt sends what is missing.
     async fn check(&self, manifest: &WrittenPart, packs: &[Stored]) -> Result<()> {
-        let gone = |name: &str| {
-            Err(Error::unavailable(format!("'{name}' was stored and is gone from the repository; it is sent again")))
-        };
+        let packs: Vec<(PackId, u64)> = packs.iter().map(|pack| (pack.id, pack.bytes)).collect();
         self.repository.check_there().await?;
-        if !self.repository.has_manifest(&self.snapshot, &manifest.name, manifest.bytes).await? {
-            return gone(&manifest.name);
-        }
-        let look = |Stored { id, bytes }| async move {
-            if self.repository.has_pack(&id, bytes).await? { Ok(()) } else { gone(&self.repository.layout().pack(&id)) }
+        let (has_manifest, missing) = futures::try_join!(
+            self.repository.has_manifest(&self.snapshot, &manifest.name, manifest.bytes),
+            self.repository.missing_pack(&packs)
+        )?;
+        let name = match missing {
+            _ if !has_manifest => manifest.name.clone(),
+            Some(id) => self.repository.layout().pack(&id),
+            None => return Ok(()),
         };
-        stream::iter(packs.to_vec()).map(look).buffer_unordered(PACKS_PER_TASK).try_collect().await
+        Err(Error::unavailable(format!("'{name}' was stored and is gone from the repository; it is sent again")))
     }
 
     /// Upload the manifest part.

@@ -1,8 +1,9 @@
 //! A body is cut into parts, and the memory that the part being cut takes.
 
+use super::buffers;
 use crate::budget::Permit;
 use crate::{Budget, ByteStream};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use coffer_stdx::Result;
 use futures::stream::Fuse;
 use futures::{StreamExt, TryStreamExt};
@@ -75,17 +76,17 @@ impl Cut {
 
     async fn joined(&mut self, first: &Bytes, bytes: usize, expected: usize) -> Result<Bytes> {
         let least = (first.len() + self.rest.len()).min(bytes);
-        let mut part = BytesMut::with_capacity(expected.clamp(least, bytes));
+        let mut part = buffers::take(expected.clamp(least, bytes));
         part.extend_from_slice(first);
         loop {
             let chunk = self.rest.split_to(self.rest.len().min(bytes - part.len()));
             part.extend_from_slice(&chunk);
             if part.len() == bytes {
-                return Ok(part.freeze());
+                return Ok(buffers::freeze(part));
             }
             match self.body.try_next().await? {
                 Some(chunk) => self.rest = chunk,
-                None => return Ok(part.freeze()),
+                None => return Ok(buffers::freeze(part)),
             }
         }
     }

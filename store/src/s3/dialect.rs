@@ -3,6 +3,10 @@
 //! Some services reject `If-None-Match`, and some require `Content-MD5` under Object Lock. A request that fails for
 //! either reason is sent again with other headers. The change is remembered only if that request succeeds, so an
 //! unrelated `NotImplemented` cannot turn conditional writes off.
+//!
+//! Without TLS, the service must be able to verify the bytes of a request. One digest is enough for that: either the
+//! signature covers their SHA-256, or it covers a `Content-MD5` header. The service computes MD5 anyway for the ETag, so
+//! that is cheaper unless the CPU has SHA instructions.
 
 use super::failure::Failure;
 use super::settings::Settings;
@@ -24,6 +28,7 @@ pub(super) enum Write {
 pub(super) struct Headers {
     conditional: bool,
     md5: bool,
+    tls: bool,
 }
 
 impl Headers {
@@ -33,6 +38,11 @@ impl Headers {
 
     pub(super) fn content_md5(self, body: &[u8]) -> Option<String> {
         self.md5.then(|| base64::engine::general_purpose::STANDARD.encode(Md5::digest(body)))
+    }
+
+    /// Whether the signature has to cover the body, because nothing else protects it.
+    pub(super) fn signs_payload(self) -> bool {
+        !self.tls && !self.md5
     }
 
     /// The headers to try next, if these may have caused the failure. Each header changes at most once.
@@ -53,14 +63,26 @@ pub(super) struct Dialect {
     /// Separate, because a service may support the condition on single puts only.
     conditional_completions: AtomicBool,
     md5: AtomicBool,
+    tls: bool,
+}
+
+fn has_sha_instructions() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return std::arch::is_x86_feature_detected!("sha");
+    #[cfg(target_arch = "aarch64")]
+    return std::arch::is_aarch64_feature_detected!("sha2");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    return false;
 }
 
 impl Dialect {
     pub(super) fn new(settings: &Settings) -> Dialect {
+        let tls = settings.is_encrypted();
         Dialect {
             conditional_puts: AtomicBool::new(settings.conditional_writes),
             conditional_completions: AtomicBool::new(settings.conditional_writes),
-            md5: AtomicBool::new(settings.content_md5),
+            md5: AtomicBool::new(settings.content_md5.unwrap_or(!tls && !has_sha_instructions())),
+            tls,
         }
     }
 
@@ -75,7 +97,7 @@ impl Dialect {
             Write::Part => None,
         };
         let conditional = condition.is_some_and(|supported| supported.load(Ordering::Relaxed));
-        let mut headers = Headers { conditional, md5: self.md5.load(Ordering::Relaxed) };
+        let mut headers = Headers { conditional, md5: self.md5.load(Ordering::Relaxed), tls: self.tls };
         let answer = loop {
             match request(headers).await {
                 Ok(answer) => break answer,

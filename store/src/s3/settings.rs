@@ -35,8 +35,8 @@ pub(super) struct Settings {
     pub(super) storage_class: Option<StorageClass>,
     /// Send and check the newer checksums of S3 (CRC32).
     pub(super) checksums: bool,
-    /// Send `Content-MD5` without waiting for the service to demand it.
-    pub(super) content_md5: bool,
+    /// Send `Content-MD5` without waiting for the service to demand it; `None` leaves it to `dialect`.
+    pub(super) content_md5: Option<bool>,
     /// Send `If-None-Match` unless the service rejects it.
     pub(super) conditional_writes: bool,
 }
@@ -91,7 +91,7 @@ impl Settings {
             kms_key: find(spec, names::KMS_KEY)?,
             storage_class: find(spec, names::STORAGE_CLASS)?.map(|class| StorageClass::from(class.as_str())),
             checksums: false,
-            content_md5: flag(spec, names::CONTENT_MD5)?.unwrap_or(false),
+            content_md5: flag(spec, names::CONTENT_MD5)?,
             conditional_writes: flag(spec, names::CONDITIONAL_WRITES)?.unwrap_or(true),
         };
         settings.checksums = match find(spec, names::CHECKSUMS)?.as_deref().map(str::to_ascii_lowercase).as_deref() {

@@ -123,8 +123,7 @@ impl Upload {
         let put = put.set_metadata(self.options.create_new.then(|| self.marked()));
         let put = put.set_if_none_match(headers.if_none_match()).set_content_md5(headers.content_md5(body));
         let put = put.body(Payload::from(body.clone())).customize();
-        // An encrypted wire guards the bytes; over a plain one the signature does.
-        let put = if settings.is_encrypted() { put.disable_payload_signing() } else { put };
+        let put = if headers.signs_payload() { put } else { put.disable_payload_signing() };
         let moving = Moving::new(body);
         let sent = put.interceptor(moving.clone()).send();
         moving.answered(&request, self.inner.scale.stall, sent).await.map(drop)
@@ -403,7 +402,7 @@ impl Inner {
         let part = self.client().await.upload_part().bucket(&self.settings.bucket).key(key).upload_id(id);
         let part = part.part_number(number).set_content_md5(headers.content_md5(body));
         let part = part.body(Payload::from(body.clone())).customize();
-        let part = if self.settings.is_encrypted() { part.disable_payload_signing() } else { part };
+        let part = if headers.signs_payload() { part } else { part.disable_payload_signing() };
         let moving = Moving::new(body);
         let sent = part.interceptor(moving.clone()).send();
         moving.answered(&request, self.scale.stall, sent).await

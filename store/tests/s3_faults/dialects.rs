@@ -4,6 +4,7 @@ use super::*;
 
 const NEW: PutOptions = PutOptions { create_new: true, length_hint: None };
 const CONDITION: &str = "if-none-match: *";
+const MD5_ON_DEMAND: [(&str, &str); 1] = [("s3.content_md5", "false")];
 /// The MD5 of "abc" from RFC 1321, in base64 and lowercased by the server.
 const MD5: &str = "content-md5: kafqmdzst7dwlj99kof/cg==";
 
@@ -31,7 +32,7 @@ async fn a_single_put_adapts_to_the_service_and_later_puts_remember() -> Result<
     for status in ["400 Bad Request", "501 Not Implemented"] {
         let rejected = refusal(status, "NotImplemented");
         let script = vec![absent(), rejected, md5_required(), stored(), absent(), stored(), stored()];
-        let (store, requests) = scripted(script).await?;
+        let (store, requests) = scripted_with(script, &MD5_ON_DEMAND).await?;
         store.put("a", from_bytes("abc"), NEW).await?;
         store.put("b", from_bytes("abc"), NEW).await?;
         assert_eq!(store.put("b", from_bytes("abc"), NEW).await.unwrap_err().kind(), ErrorKind::AlreadyExists);
@@ -45,7 +46,8 @@ async fn a_single_put_adapts_to_the_service_and_later_puts_remember() -> Result<
 async fn a_multipart_upload_adapts_to_the_service() -> Result<()> {
     let (begun, completed) = (answer("200 OK", "", BEGUN), answer("200 OK", "", COMPLETED));
     let rejected = refusal("501 Not Implemented", "NotImplemented");
-    let (spec, requests) = served(vec![absent(), begun, md5_required(), stored(), rejected, completed], &[]).await?;
+    let (spec, requests) =
+        served(vec![absent(), begun, md5_required(), stored(), rejected, completed], &MD5_ON_DEMAND).await?;
     let store = S3Store::open_with(&spec, &Budget::new(64 << 20), Scale { smallest_part: 3, ..Scale::default() })?;
     store.put("a", from_bytes("abc"), NEW).await?;
     assert_eq!(with_header(&requests, MD5), [3]);

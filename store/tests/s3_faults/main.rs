@@ -437,8 +437,22 @@ async fn checksums_are_sent_where_they_are_wanted() -> Result<()> {
         let request = requests.lock().unwrap()[0].clone();
         assert_eq!(request.contains("x-amz-checksum-crc32: "), sent, "{request}");
         assert!(!request.contains("aws-chunked"), "{request}");
-        // Over a plain wire the signature covers the bytes in any case.
-        assert!(!request.contains("unsigned-payload"), "{request}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_put_without_tls_carries_exactly_one_digest_that_the_service_verifies() -> Result<()> {
+    for (properties, md5) in
+        [(&[("s3.content_md5", "true")][..], Some(true)), (&[("s3.content_md5", "false")], Some(false)), (&[], None)]
+    {
+        let (store, requests) = scripted_with(vec![answer("200 OK", "", "")], properties).await?;
+        store.put("a", from_bytes("x"), PutOptions::default()).await?;
+        let request = requests.lock().unwrap()[0].clone();
+        let has_md5 = request.contains("content-md5: ");
+        assert_eq!(request.contains("unsigned-payload"), has_md5, "{request}");
+        assert_eq!(request.contains("content-md5;"), has_md5, "the header must be signed: {request}");
+        assert!(md5.is_none_or(|md5| md5 == has_md5), "{request}");
     }
     Ok(())
 }
