@@ -6,7 +6,7 @@
 use crate::checksum::Checksum;
 use crate::crypto::{Credential, KeyObject, MAX_KEY_OBJECT_BYTES, MasterKey, Passphrase};
 use crate::layout::Layout;
-use coffer_stdx::error::Context;
+use coffer_stdx::error::{Context, Reason};
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{Store, read_all};
 use futures::TryStreamExt;
@@ -63,7 +63,7 @@ pub(crate) async fn unlock(
 ) -> Result<MasterKey> {
     let root = layout.root();
     match credential {
-        Credential::None => Err(Error::denied(format!(
+        Credential::None => Err(key_error(format!(
             "missing encryption key: '{root}' is encrypted. Give its passphrase in the property encryption.passphrase, or \
              use encryption.key_file"
         ))),
@@ -79,7 +79,7 @@ pub(crate) async fn unlock(
                 }
             };
             fits.then(|| master.clone()).ok_or_else(|| {
-                Error::denied(format!(
+                key_error(format!(
                     "wrong encryption key: '{root}' now holds a repository with another master key. If it was created \
                      again on purpose, DROP REPOSITORY and CREATE REPOSITORY with its passphrase"
                 ))
@@ -115,12 +115,16 @@ async fn unwrap(
         (0, Some(error)) => {
             Err(Error::new(error.kind(), format!("'{root}' cannot be unlocked: {error}. {REWRITE_ADVICE}")))
         }
-        (_, damage) => Err(Error::denied(format!(
+        (_, damage) => Err(key_error(format!(
             "wrong encryption key: the passphrase or key file does not unlock '{root}'. Check it, and whether ALTER \
              REPOSITORY has changed it{}",
             damage.map(|error| format!(". One key object could not be tried: {error}")).unwrap_or_default()
         ))),
     }
+}
+
+fn key_error(message: String) -> Error {
+    Error::denied(message).with_reason(Reason::EncryptionKey)
 }
 
 pub(crate) const REWRITE_ADVICE: &str = "On a cluster that still has the repository, ALTER REPOSITORY with \

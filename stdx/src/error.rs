@@ -126,6 +126,8 @@ pub enum Reason {
     LabelFinished,
     /// HDFS found no DataNode with room for a block; another attempt may find one.
     BlockNotPlaced,
+    /// The key of an encrypted repository is missing or wrong.
+    EncryptionKey,
 }
 
 impl Reason {
@@ -137,6 +139,7 @@ impl Reason {
         Reason::LabelPrecommitted,
         Reason::LabelFinished,
         Reason::BlockNotPlaced,
+        Reason::EncryptionKey,
     ];
 
     /// The stable code used on the wire.
@@ -148,6 +151,7 @@ impl Reason {
             Reason::LabelPrecommitted => "LABEL_PRECOMMITTED",
             Reason::LabelFinished => "LABEL_FINISHED",
             Reason::BlockNotPlaced => "BLOCK_NOT_PLACED",
+            Reason::EncryptionKey => "ENCRYPTION_KEY",
         }
     }
 

@@ -11,6 +11,7 @@ mod verify;
 
 use crate::cli::{LocationArgs, Output, RepositoryCommand};
 use crate::{interrupt, screen};
+use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind, Result};
 use outcome::{Outcome, Verdict};
 use serde_json::json;
@@ -53,7 +54,7 @@ async fn execute(command: &RepositoryCommand, at: &LocationArgs) -> Result<Outco
 
 fn verdict(error: &Error) -> Verdict {
     match error.kind() {
-        _ if open::is_key_error(error) => Verdict::WrongKey,
+        _ if error.reason() == Some(Reason::EncryptionKey) => Verdict::WrongKey,
         ErrorKind::Invalid | ErrorKind::NotSupported => Verdict::WrongRequest,
         ErrorKind::Corrupt => Verdict::Damaged,
         _ => Verdict::Failed,

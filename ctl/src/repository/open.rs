@@ -4,7 +4,7 @@ use super::properties;
 use crate::cli::LocationArgs;
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::{Credential, Repository, repositories_at};
-use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_stdx::{Error, Result};
 use coffer_store::LocalAccess;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -24,12 +24,6 @@ pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
     let name = choose(repositories_at(&*store).await?, args.repository.as_deref())?;
     let repository = Repository::open_with(store, &name, &credential).await?;
     Ok(repository.listing_by_folder(args.location.starts_with("hdfs:")))
-}
-
-/// Whether the passphrase is missing or wrong, as opposed to the storage's credentials.
-pub(super) fn is_key_error(error: &Error) -> bool {
-    let says = |text: &&str| error.message().contains(text);
-    error.kind() == ErrorKind::Denied && ["missing encryption key", "wrong encryption key"].iter().any(says)
 }
 
 /// Takes the key out of the properties, which leaves those of the storage.
