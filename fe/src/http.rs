@@ -1,5 +1,5 @@
-//! The HTTP service: `/api/health` and `/api/ready` for load balancers and people, `/metrics` for Prometheus, and the stream
-//! load redirect. All but the first two ask for a user of the cluster.
+//! The HTTP service: `/api/health` and `/api/ready` for load balancers and people, `/metrics` for Prometheus, the stream load
+//! redirect and the web console. All but the first two ask for a user of the cluster.
 
 use crate::exec::Context;
 use crate::load;
@@ -28,11 +28,12 @@ struct Pages {
 /// All routes.
 pub fn router(context: Context, metrics: Metrics) -> Router {
     let loads = load::http::routes(context.loads.clone());
+    let console = crate::console::routes(context.clone(), metrics.clone());
     let pages = Arc::new(Pages { context, metrics });
     let guarded = Router::new().route("/metrics", get(metrics_page));
     let guarded = guarded.route_layer(from_fn_with_state(Arc::clone(&pages), need_login));
     let open = Router::new().route("/api/health", get(health)).route("/api/ready", get(ready));
-    guarded.merge(open).with_state(pages).merge(loads)
+    guarded.merge(open).with_state(pages).merge(loads).merge(console)
 }
 
 /// That the process lives: without a leader, too, because a restart brings none.

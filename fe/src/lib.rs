@@ -1,9 +1,10 @@
 //! The frontend server: the MySQL and HTTP listeners, statement execution and loads. It re-exports the other frontend crates.
 //!
-//! Modules, bottom to top: `metrics tools arguments | audit login | load | exec | forward | mysql http | node`.
+//! Modules, bottom to top: `metrics tools arguments | audit login | load | exec | forward | console | mysql http | node`.
 
 pub mod arguments;
 pub mod audit;
+mod console;
 pub mod exec;
 pub mod forward;
 pub mod http;

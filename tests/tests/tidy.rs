@@ -34,9 +34,11 @@ const ARROWS: &[(&str, &[&str])] = &[
         &["fe-cluster", "fe-schema", "fe-raft", "fe-sql", "fe-meta", "repo", "store", "table", "proto", "stdx"],
     ),
     ("fe-query", &["fe-cluster", "fe-raft", "fe-sql", "fe-meta", "store", "table", "mysql", "proto", "stdx"]),
+    ("fe-console", &["mysql", "stdx"]),
     (
         "fe",
         &[
+            "fe-console",
             "fe-query",
             "fe-backup",
             "fe-cluster",
@@ -53,7 +55,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "stdx",
         ],
     ),
-    ("ctl", &["repo", "store", "rowset", "ddl", "table", "proto", "stdx"]),
+    ("ctl", &["repo", "store", "rowset", "ddl", "table", "mysql", "proto", "stdx"]),
     ("tests", &["stdx"]),
     ("test-servers", &["stdx"]),
 ];

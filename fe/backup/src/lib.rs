@@ -7,7 +7,7 @@
 //!
 //! Modules, bottom to top: `verify_state` | `action`, `cluster_status`, `last_jobs`, `placement`, `links`, `rate`, `stalled_backend` | `retry_policy` |
 //! `runtime_state` | `common`, `replicas` | `lost_backend` | `backup`, `restore`, `snapshot`, `progress`, `bases`,
-//! `boundaries`, `lease`, `verify`, `global` | `scheduler`, `estimate`. [`submit`]
+//! `boundaries`, `lease`, `verify`, `global` | `scheduler`, `estimate`, `coverage`. [`submit`]
 //! turns statements into job records and uses none of them.
 
 pub mod action;
@@ -16,6 +16,7 @@ mod bases;
 pub mod boundaries;
 pub mod cluster_status;
 mod common;
+pub mod coverage;
 pub mod estimate;
 pub mod global;
 mod last_jobs;

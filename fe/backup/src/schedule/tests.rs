@@ -146,6 +146,12 @@ fn bad_timings_and_properties_are_refused() {
         assert!(timing::check(&Timing::Cron(cron.to_owned()), DAY).is_err(), "{cron}");
     }
     timing::check(&Timing::Cron("0 0 29 2 *".to_owned()), DAY).unwrap();
+    for cron in ["*/90 * * * *", "0 1,0-23/36 * * *", "*/61 * * * * *"] {
+        assert!(
+            timing::check(&Timing::Cron(cron.to_owned()), DAY).unwrap_err().to_string().contains("EVERY"),
+            "{cron}"
+        );
+    }
     for count in [0, 1_000, u64::MAX] {
         assert!(timing::check(&Timing::Every { count, unit: "WEEK".to_owned() }, DAY).is_err());
     }

@@ -23,15 +23,35 @@ pub fn check(timing: &Timing, now_ms: u64) -> Result<()> {
     match timing {
         Timing::Every { count, unit } => interval_s(*count, unit).map(|_| ()),
         Timing::Cron(text) => match next_match(&parse_cron(text)?, seconds(now_ms)) {
-            Some(_) => Ok(()),
+            Some(_) => check_steps(text),
             None => Err(Error::invalid(format!("The cron expression '{text}' never fires; check its day and month"))),
         },
     }
 }
 
+/// A step starts again with each cycle of its field, so `*/90` in the minutes would run hourly, not every 90 minutes.
+fn check_steps(text: &str) -> Result<()> {
+    // From the last field: day of week, month, day of month, hour, minute, second.
+    const CYCLES: [u64; 6] = [7, 12, 31, 24, 60, 60];
+    for (field, cycle) in text.split_whitespace().rev().zip(CYCLES) {
+        let mut steps = field.split(',').filter_map(|item| item.split_once('/')?.1.parse::<u64>().ok());
+        if let Some(step) = steps.find(|step| *step > cycle) {
+            return Err(Error::invalid(format!(
+                "Invalid cron expression '{text}': the step {step} exceeds the {cycle} values of its field. For a fixed \
+                 interval use EVERY, as in EVERY 90 MINUTE"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// The first slot after the schedule's cursor, in milliseconds since the epoch.
 pub fn next_slot(schedule: &Schedule) -> Option<u64> {
-    let after = seconds(schedule.cursor_ms);
+    slot_after(schedule, schedule.cursor_ms)
+}
+
+pub(crate) fn slot_after(schedule: &Schedule, after_ms: u64) -> Option<u64> {
+    let after = seconds(after_ms);
     let next = match &schedule.spec.timing {
         Timing::Cron(text) => next_in_zone(&parse_cron(text).ok()?, zone_of(schedule), after)?,
         Timing::Every { count, unit } => {

@@ -1,6 +1,7 @@
 //! BACKUP, CANCEL BACKUP and DROP SNAPSHOT. The statement ends when the job is recorded; the job goes on by itself.
 
 mod acknowledged;
+pub(in crate::exec) mod coverage;
 mod directory;
 mod drop;
 mod explain;

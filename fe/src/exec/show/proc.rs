@@ -14,8 +14,17 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// The top of the tree.
-const TOP: [&str; 8] =
-    ["backends", "brokers", "cluster_health", "colocation_group", "dbs", "frontends", "jobs", "statistic"];
+const TOP: [&str; 9] = [
+    "backends",
+    "brokers",
+    "cluster_health",
+    "colocation_group",
+    "dbs",
+    "frontends",
+    "jobs",
+    "protection",
+    "statistic",
+];
 
 /// Nothing lies there.
 pub(super) fn no_path(path: &str) -> Error {

@@ -1,0 +1,262 @@
+//! Decides how well each database is protected by backups. Pure.
+
+use crate::schedule::timing;
+use coffer_fe_meta::catalog::database::Database;
+use coffer_fe_meta::catalog::job::BackupState;
+use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::RepositoryId;
+use coffer_repo::Listed;
+use std::cmp::Reverse;
+
+/// Backups per database that are looked for in their repositories.
+const MAX_CANDIDATES: usize = 8;
+/// Without an active schedule, a backup is overdue at this age.
+const UNSCHEDULED_MAX_AGE_MS: u64 = 36 * 3_600_000;
+/// A scheduled run may always be this late.
+const MIN_GRACE_MS: u64 = 60_000;
+
+/// Most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Status {
+    /// The newest backup is known to be damaged.
+    Damaged,
+    /// There is no backup.
+    Unprotected,
+    /// The newest backup is too old.
+    Overdue,
+    /// The repository cannot be read.
+    Unknown,
+    /// The last attempt failed, or the repository has other damaged snapshots.
+    Warning,
+    /// None of the above.
+    Ok,
+    /// There is nothing to back up.
+    Empty,
+}
+
+impl Status {
+    /// As SHOW prints it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Status::Damaged => "DAMAGED",
+            Status::Unprotected => "UNPROTECTED",
+            Status::Overdue => "OVERDUE",
+            Status::Unknown => "UNKNOWN",
+            Status::Warning => "WARNING",
+            Status::Ok => "OK",
+            Status::Empty => "EMPTY",
+        }
+    }
+}
+
+/// A finished backup, which may have been dropped since.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Candidate {
+    /// Milliseconds since the epoch.
+    pub finished_ms: u64,
+    /// Where it went.
+    pub repository: RepositoryId,
+    /// The snapshot's label.
+    pub label: String,
+    /// The snapshot's timestamp.
+    pub timestamp: String,
+}
+
+/// The newest backup that may still exist.
+#[derive(Debug, Clone)]
+pub struct Newest {
+    /// What the cluster recorded.
+    pub backup: Candidate,
+    /// What its repository says, or why that cannot be read.
+    pub listed: Result<Listed, String>,
+}
+
+/// The recent backups of a database in repositories that still exist, newest first.
+pub fn candidates(state: &State, database: &Database) -> Vec<Candidate> {
+    let history = state.backup_history.get(&database.id).into_iter().flat_map(|history| history.iter());
+    let mut all: Vec<Candidate> = history
+        .map(|past| Candidate {
+            finished_ms: past.finished_ms,
+            repository: past.repository,
+            label: past.label.clone(),
+            timestamp: past.timestamp.clone(),
+        })
+        .collect();
+    // Backups by Coffer 0.1.0 are only in the job list.
+    let jobs = state.backups.values().filter(|job| job.db == database.id);
+    all.extend(jobs.filter(|job| job.state == BackupState::Finished && !job.metadata_only).map(|job| Candidate {
+        finished_ms: job.times.finished,
+        repository: job.repository,
+        label: job.label.clone(),
+        timestamp: job.timestamp.clone(),
+    }));
+    all.retain(|backup| state.repositories.contains_key(&backup.repository));
+    all.sort_by_key(|backup| (Reverse(backup.finished_ms), backup.label.clone()));
+    all.dedup();
+    all.truncate(MAX_CANDIDATES);
+    all
+}
+
+/// The schedules that cover a database, paused ones included.
+pub fn schedules<'a>(state: &'a State, database: &'a Database) -> impl Iterator<Item = &'a Schedule> {
+    state.schedules.values().filter(|one| one.spec.database.as_ref().is_none_or(|name| *name == database.name))
+}
+
+/// Every finding about a database with its explanation, most urgent first. Empty if all is well.
+pub fn findings(state: &State, database: &Database, newest: Option<&Newest>, now_ms: u64) -> Vec<(Status, String)> {
+    let mut found = failures(state, database);
+    match newest {
+        None if database.tables.is_empty() && database.views.is_empty() => {
+            found.push((Status::Empty, "It has no tables".to_owned()));
+        }
+        None => found.push((Status::Unprotected, "No recent backup by this cluster is in a repository".to_owned())),
+        Some(newest) => {
+            found.extend(integrity(state, newest));
+            found.extend(lateness(state, database, newest.backup.finished_ms, now_ms));
+        }
+    }
+    found.sort();
+    found
+}
+
+fn failures(state: &State, database: &Database) -> Vec<(Status, String)> {
+    let mut found = Vec::new();
+    for schedule in schedules(state, database) {
+        let name = &schedule.spec.name;
+        if let Some(error) = schedule.targets.get(&database.name).and_then(|target| target.error.as_ref()) {
+            found.push((Status::Warning, format!("Schedule {name} failed: {}", error.message)));
+        } else if schedule.paused {
+            found.push((Status::Ok, format!("Schedule {name} is paused")));
+        }
+    }
+    let last = state.backups.values().filter(|job| job.db == database.id && job.state.is_over()).last();
+    if let Some((job, error)) = last.and_then(|job| Some((job, job.error.as_ref()?)))
+        && !found.iter().any(|(status, _)| *status == Status::Warning)
+    {
+        found.push((Status::Warning, format!("Backup {} did not finish: {}", job.label, error.message)));
+    }
+    found
+}
+
+fn integrity(state: &State, newest: &Newest) -> Option<(Status, String)> {
+    let listed = match &newest.listed {
+        Ok(listed) => listed,
+        Err(error) => return Some((Status::Unknown, format!("The repository cannot be read: {error}"))),
+    };
+    let damage = listed.damage.as_ref().map(ToString::to_string);
+    if let Some(damage) = damage.as_deref().or(listed.health.damage()) {
+        return Some((Status::Damaged, format!("The newest backup is damaged: {damage}")));
+    }
+    let others = state.repository_health.get(&newest.backup.repository).map_or(0, |health| health.damaged_snapshots);
+    if others > 0 {
+        return Some((Status::Warning, format!("Damaged snapshots at the repository's last verification: {others}")));
+    }
+    // A schedule leaves tables out on purpose.
+    let summary = listed.summary.as_ref().filter(|summary| summary.partial)?;
+    let status = if summary.schedule.is_some() { Status::Ok } else { Status::Warning };
+    Some((status, "The newest backup holds only part of the database".to_owned()))
+}
+
+/// A scheduled backup is overdue halfway between the first slot that it missed and the next one.
+fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -> Option<(Status, String)> {
+    let deadlines = schedules(state, database).filter(|schedule| !schedule.paused).filter_map(|schedule| {
+        let due = timing::slot_after(schedule, finished_ms)?;
+        let grace = (timing::slot_after(schedule, due)? - due) / 2;
+        Some((
+            due + grace.max(MIN_GRACE_MS),
+            format!("No backup has finished since schedule {} was due", schedule.spec.name),
+        ))
+    });
+    let unscheduled = || {
+        let hours = UNSCHEDULED_MAX_AGE_MS / 3_600_000;
+        (finished_ms + UNSCHEDULED_MAX_AGE_MS, format!("No backup for over {hours} hours, and no active schedule"))
+    };
+    let (deadline, text) = deadlines.min().unwrap_or_else(unscheduled);
+    (now_ms > deadline).then_some((Status::Overdue, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulation::World;
+    use coffer_fe_meta::catalog::schedule::{ScheduleSpec, Selection, Timing};
+    use coffer_repo::{SnapshotEntry, SnapshotStatus};
+
+    const HOUR: u64 = 3_600_000;
+
+    fn database(state: &State) -> &Database {
+        state.find_database("d").unwrap()
+    }
+
+    fn backed_up() -> (State, Newest) {
+        let mut world = World::backup();
+        world.run();
+        let [backup] = candidates(&world.state, database(&world.state)).try_into().unwrap();
+        let (label, timestamp) = (backup.label.clone(), backup.timestamp.clone());
+        let entry = SnapshotEntry { label, timestamp, status: SnapshotStatus::Complete };
+        let listed = Listed { entry, summary: None, damage: None, held: false, health: Default::default() };
+        (world.state, Newest { backup, listed: Ok(listed) })
+    }
+
+    fn status(state: &State, newest: &Newest, age_ms: u64) -> Status {
+        let found = findings(state, database(state), Some(newest), newest.backup.finished_ms + age_ms);
+        found.first().map_or(Status::Ok, |(status, _)| *status)
+    }
+
+    #[test]
+    fn a_database_without_a_backup_in_an_existing_repository_is_unprotected() {
+        let (mut state, _) = backed_up();
+        state.repositories = Default::default();
+        assert_eq!(candidates(&state, database(&state)), []);
+        assert_eq!(findings(&state, database(&state), None, 0)[0].0, Status::Unprotected);
+    }
+
+    #[test]
+    fn damage_outranks_age_and_an_unreadable_repository_is_not_ok() {
+        let (state, mut newest) = backed_up();
+        assert_eq!([35, 37].map(|hours| status(&state, &newest, hours * HOUR)), [Status::Ok, Status::Overdue]);
+        newest.listed.as_mut().unwrap().health.data_damage = Some("a pack is missing".to_owned());
+        assert_eq!(status(&state, &newest, 37 * HOUR), Status::Damaged);
+        newest.listed = Err("timeout".to_owned());
+        assert_eq!(status(&state, &newest, 0), Status::Unknown);
+    }
+
+    #[test]
+    fn an_active_schedule_sets_the_deadline() {
+        let (state, newest) = backed_up();
+        let ms = newest.backup.finished_ms;
+        let scheduled = |unit: &str, paused: bool| {
+            let spec = ScheduleSpec {
+                name: "s".to_owned(),
+                database: None,
+                repository: newest.backup.repository,
+                selection: Selection::default(),
+                timing: Timing::Every { count: 1, unit: unit.to_owned() },
+                properties: Default::default(),
+            };
+            let schedule = Schedule {
+                id: "s".to_owned(),
+                spec,
+                created_ms: ms,
+                paused,
+                origin_ms: ms,
+                cursor_ms: ms,
+                revision: 0,
+                sequence: 0,
+                targets: Default::default(),
+                retention_error: None,
+                rotation: Default::default(),
+                verify_error: None,
+            };
+            let mut state = state.clone();
+            state.schedules.insert("s".to_owned(), schedule);
+            state
+        };
+        assert_eq!(status(&scheduled("HOUR", false), &newest, HOUR * 5 / 4), Status::Ok);
+        assert_eq!(status(&scheduled("HOUR", false), &newest, 2 * HOUR), Status::Overdue);
+        assert_eq!(status(&scheduled("HOUR", true), &newest, 2 * HOUR), Status::Ok);
+        assert_eq!(status(&scheduled("WEEK", false), &newest, 100 * HOUR), Status::Ok);
+    }
+}

@@ -1,0 +1,74 @@
+// Refreshes the page's content in place, and adds "Select all" to the restore form. Pages also work without it.
+// @ts-check
+"use strict";
+
+/** A refresh that takes longer counts as failed. */
+const TIMEOUT_MS = 30000;
+
+/**
+ * What identifies a link or button across refreshes.
+ * @param {Element} element
+ * @returns {string}
+ */
+function identity(element) {
+  return element.getAttribute("aria-label") ?? element.getAttribute("href") ?? "";
+}
+
+/**
+ * @param {HTMLElement} live
+ * @returns {Promise<boolean>} whether the content is current
+ */
+async function refresh(live) {
+  const options = { headers: { "X-Coffer-Refresh": "1" }, signal: AbortSignal.timeout(TIMEOUT_MS) };
+  const response = await fetch(location.href, options);
+  if (response.redirected) {
+    location.assign("/login");
+    return true;
+  }
+  const fresh = new DOMParser().parseFromString(await response.text(), "text/html").getElementById("live");
+  if (!fresh || response.status >= 500) {
+    return false;
+  }
+  // Leave text alone that is being selected, and a button that is being clicked.
+  if (fresh.innerHTML !== live.innerHTML && getSelection()?.isCollapsed && !live.matches(":active")) {
+    const focused = document.activeElement && live.contains(document.activeElement) && identity(document.activeElement);
+    live.replaceChildren(...fresh.childNodes);
+    const again = [...live.querySelectorAll("a, button")].find((element) => identity(element) === focused);
+    if (again instanceof HTMLElement) {
+      again.focus({ preventScroll: true });
+    }
+  }
+  return true;
+}
+
+/**
+ * @param {HTMLElement} live
+ * @param {HTMLElement} stale the warning that the content is out of date
+ * @returns {Promise<never>}
+ */
+async function keepFresh(live, stale) {
+  for (;;) {
+    await new Promise((resolve) => setTimeout(resolve, Number(live.dataset.refresh) * 1000));
+    if (!document.hidden) {
+      stale.hidden = await refresh(live).catch(() => false);
+    }
+  }
+}
+
+const content = document.getElementById("live");
+const warning = document.getElementById("stale");
+if (content?.dataset.refresh && warning) {
+  void keepFresh(content, warning);
+}
+
+const all = document.getElementById("all-tables");
+if (all instanceof HTMLInputElement && all.parentElement) {
+  all.parentElement.hidden = false;
+  all.addEventListener("change", () => {
+    for (const box of document.getElementsByName("table")) {
+      if (box instanceof HTMLInputElement) {
+        box.checked = all.checked;
+      }
+    }
+  });
+}

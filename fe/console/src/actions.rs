@@ -1,0 +1,41 @@
+//! Buttons that run one statement and lead to the page that shows its effect.
+
+use crate::console::Visit;
+use crate::sessions::Notice;
+use crate::sql;
+use axum::response::{IntoResponse, Redirect, Response};
+use coffer_stdx::Result;
+
+/// Characters of a statement that its notice repeats.
+const MAX_SHOWN_CHARS: usize = 300;
+
+/// Runs the statement and redirects with a notice. The caller shows an error.
+pub(crate) async fn submit(visit: &Visit, statement: Result<String>, to: &str) -> Result<Response> {
+    let statement = statement?;
+    let warnings = visit.execute(&statement).await?.warnings;
+    let mut text = format!("Submitted: {statement}");
+    if let Some((end, _)) = text.char_indices().nth(MAX_SHOWN_CHARS) {
+        text.replace_range(end.., "…");
+    }
+    visit.leave_notice(Notice { failed: false, text, warnings });
+    Ok(Redirect::to(to).into_response())
+}
+
+async fn press(visit: &Visit, statement: Result<String>, to: &str) -> Response {
+    submit(visit, statement, to).await.unwrap_or_else(|error| {
+        visit.leave_notice(Notice { failed: true, text: error.message().to_owned(), warnings: Vec::new() });
+        Redirect::to(to).into_response()
+    })
+}
+
+pub(crate) async fn verify(visit: Visit) -> Response {
+    press(&visit, sql::verify(&visit.fields), "/jobs").await
+}
+
+pub(crate) async fn cancel(visit: Visit) -> Response {
+    press(&visit, sql::cancel(&visit.fields), "/jobs").await
+}
+
+pub(crate) async fn schedule(visit: Visit) -> Response {
+    press(&visit, sql::schedule(&visit.fields), "/schedules").await
+}

@@ -1,0 +1,86 @@
+//! What the console needs from a frontend.
+
+use async_trait::async_trait;
+use coffer_stdx::Result;
+
+/// A logged-in account.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Identity {
+    /// The user name.
+    pub user: String,
+    /// The address that the login came from.
+    pub host: String,
+    /// Identifies the account whose password was checked.
+    pub account: Option<String>,
+}
+
+/// The result of a statement.
+#[derive(Debug, Clone, Default)]
+pub struct Outcome {
+    /// Its rows, if any.
+    pub table: Table,
+    /// What SHOW WARNINGS would list.
+    pub warnings: Vec<String>,
+}
+
+/// Logins and statements.
+#[async_trait]
+pub trait Cluster: Send + Sync + 'static {
+    /// Checks a password.
+    async fn log_in(&self, user: &str, password: &str, host: &str) -> Result<Identity>;
+
+    /// Runs a SHOW statement for a page. Pages refresh every few seconds, so it is not audited.
+    async fn read(&self, who: &Identity, sql: &str) -> Result<Table>;
+
+    /// Runs and audits a statement that the operator asked for.
+    async fn execute(&self, who: &Identity, sql: &str) -> Result<Outcome>;
+}
+
+/// A result set.
+#[derive(Debug, Clone, Default)]
+pub struct Table {
+    columns: Vec<String>,
+    rows: Vec<Vec<Option<String>>>,
+}
+
+impl Table {
+    /// `None` is NULL.
+    pub fn new(columns: Vec<String>, rows: Vec<Vec<Option<String>>>) -> Table {
+        Table { columns, rows }
+    }
+
+    pub(crate) fn columns(&self) -> &[String] {
+        &self.columns
+    }
+
+    pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = Row<'_>> + ExactSizeIterator {
+        self.rows.iter().map(|cells| Row { columns: &self.columns, cells })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Row<'a> {
+    columns: &'a [String],
+    cells: &'a [Option<String>],
+}
+
+impl<'a> Row<'a> {
+    /// Empty for NULL, and for a column that an older leader lacks.
+    pub(crate) fn get(self, column: &str) -> &'a str {
+        let at = self.columns.iter().position(|name| name == column);
+        at.and_then(|at| self.cells.get(at)?.as_deref()).unwrap_or_default()
+    }
+
+    /// For times and messages, where some statements print a missing value as the text `NULL`.
+    pub(crate) fn optional(self, column: &str) -> Option<&'a str> {
+        Some(self.get(column)).filter(|cell| !cell.is_empty() && *cell != "NULL")
+    }
+
+    pub(crate) fn number(self, column: &str) -> Option<u64> {
+        self.get(column).parse().ok()
+    }
+}

@@ -1,0 +1,194 @@
+//! The frame of every page, and the elements that pages share.
+
+use crate::console::Visit;
+use crate::fields::url;
+use axum::http::StatusCode;
+use axum::response::{Html, IntoResponse, Response};
+use coffer_stdx::{Error, ErrorKind, Result};
+use maud::{DOCTYPE, Markup, html};
+
+/// Rows per page.
+pub(crate) const PAGE_ROWS: usize = 50;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Section {
+    Overview,
+    Jobs,
+    Repositories,
+    Schedules,
+    Nodes,
+}
+
+const NAVIGATION: [(Section, &str, &str); 5] = [
+    (Section::Overview, "/", "Overview"),
+    (Section::Jobs, "/jobs", "Jobs"),
+    (Section::Repositories, "/repositories", "Repositories"),
+    (Section::Schedules, "/schedules", "Schedules"),
+    (Section::Nodes, "/nodes", "Nodes"),
+];
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Page<'a> {
+    pub(crate) section: Section,
+    pub(crate) title: &'a str,
+    /// Seconds between refreshes.
+    pub(crate) refresh: Option<u32>,
+}
+
+impl Page<'_> {
+    /// The page with its content, or with the error in its place.
+    pub(crate) fn render(self, visit: &Visit, content: Result<Markup>) -> Response {
+        self.render_form(visit, content, None)
+    }
+
+    /// Like [`Page::render`], below the reason why the form was refused.
+    pub(crate) fn render_form(self, visit: &Visit, content: Result<Markup>, refusal: Option<&Error>) -> Response {
+        let error = refusal.or(content.as_ref().err());
+        let body = html! {
+            a.skip href="#content" { "Skip to content" }
+            header {
+                a.brand href="/" { "Coffer" }
+                nav aria-label="Sections" {
+                    @for (section, path, name) in NAVIGATION {
+                        a href=(path) aria-current=[(section == self.section).then_some("page")] { (name) }
+                    }
+                }
+                (form(visit, "/logout", &[], html! { span { (visit.who.user) } button { "Log out" } }))
+            }
+            main #content tabindex="-1" {
+                h1 { (self.title) }
+                p #stale.notice.bad role="alert" hidden { "This page is out of date: the last refresh failed. Retrying." }
+                @if let Some(notice) = &visit.notice {
+                    div.notice.(if notice.failed { "bad" } else { "good" }) role="status" {
+                        p { (notice.text) }
+                        @for warning in &notice.warnings { p { "Warning: " (warning) } }
+                    }
+                }
+                div #live data-refresh=[self.refresh] {
+                    @if let Some(error) = error { (problem(error)) }
+                    @if let Ok(content) = &content { (content) }
+                }
+            }
+            footer { "Coffer " (env!("CARGO_PKG_VERSION")) ". Times are UTC." }
+        };
+        document(error.map_or(StatusCode::OK, status_of), self.title, &body)
+    }
+}
+
+pub(crate) fn document(status: StatusCode, title: &str, body: &Markup) -> Response {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · Coffer" }
+                link rel="icon" href="/console/icon.svg";
+                link rel="stylesheet" href="/console/style.css";
+                script defer src="/console/live.js" {}
+            }
+            body { (body) }
+        }
+    };
+    (status, Html(page.into_string())).into_response()
+}
+
+pub(crate) fn status_of(error: &Error) -> StatusCode {
+    match error.kind() {
+        ErrorKind::Denied => StatusCode::FORBIDDEN,
+        ErrorKind::NotFound => StatusCode::NOT_FOUND,
+        ErrorKind::Bug => StatusCode::INTERNAL_SERVER_ERROR,
+        kind if kind.is_transient() => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::BAD_REQUEST,
+    }
+}
+
+pub(crate) fn problem(error: &Error) -> Markup {
+    html! { div.notice.bad role="alert" { p.lines { (error.message()) } } }
+}
+
+/// A POST form with the CSRF token and these hidden fields.
+pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], content: Markup) -> Markup {
+    html! {
+        form method="post" action=(action) {
+            input type="hidden" name="csrf" value=(visit.csrf);
+            @for (name, value) in hidden { input type="hidden" name=(name) value=(value); }
+            (content)
+        }
+    }
+}
+
+/// A form of one button. `subject` completes its accessible name, by which it also keeps the focus across refreshes.
+pub(crate) fn button(visit: &Visit, action: &str, hidden: &[(&str, &str)], text: &str, subject: &str) -> Markup {
+    form(visit, action, hidden, html! { button aria-label={ (text) ": " (subject) } { (text) } })
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tone {
+    Good,
+    Warning,
+    Bad,
+    Busy,
+    Neutral,
+}
+
+impl Tone {
+    pub(crate) fn class(self) -> &'static str {
+        match self {
+            Tone::Good => "good",
+            Tone::Warning => "warning",
+            Tone::Bad => "bad",
+            Tone::Busy => "busy",
+            Tone::Neutral => "neutral",
+        }
+    }
+}
+
+pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
+    html! { span.badge.(tone.class()) { (text) } }
+}
+
+/// On a narrow screen each row becomes a card, with the headings as labels.
+pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [Markup; N]>) -> Markup {
+    html! {
+        table {
+            thead { tr { @for heading in headings { th scope="col" { (heading) } } } }
+            tbody {
+                @for row in rows {
+                    tr { @for (heading, cell) in headings.iter().zip(row) { td data-label=(heading) { div { (cell) } } } }
+                }
+            }
+        }
+    }
+}
+
+/// A time, or `absent` in its place.
+pub(crate) fn time(cell: Option<&str>, absent: &str) -> Markup {
+    html! { @if let Some(time) = cell { time { (time) } } @else { span.muted { (absent) } } }
+}
+
+/// An empty state, with the statement that fills it.
+pub(crate) fn empty(text: &str, statement: &str) -> Markup {
+    html! { div.empty { p { (text) } pre { (statement) } } }
+}
+
+/// The part of `items` that the `page` field selects, and links to the other pages.
+pub(crate) fn paged<'a, T>(visit: &Visit, path: &str, items: &'a [T]) -> (&'a [T], Markup) {
+    let pages = items.len().div_ceil(PAGE_ROWS).max(1);
+    let page = visit.fields.get("page").parse().unwrap_or(1).clamp(1, pages);
+    let link = |text: &str, to: usize| {
+        let number = to.to_string();
+        let query: Vec<_> = visit.fields.iter().filter(|(key, _)| *key != "page").chain([("page", &*number)]).collect();
+        html! { a href=(url(path, &query)) { (text) } }
+    };
+    let links = html! {
+        @if pages > 1 {
+            nav.pages aria-label="Pages" {
+                @if page > 1 { (link("First", 1)) (link("Previous", page - 1)) }
+                span { "Page " (page) " of " (pages) }
+                @if page < pages { (link("Next", page + 1)) (link("Last", pages)) }
+            }
+        }
+    };
+    (items.chunks(PAGE_ROWS).nth(page - 1).unwrap_or_default(), links)
+}

@@ -1,0 +1,89 @@
+//! Shows what a restore would change, and submits it once the operator has confirmed exactly that.
+
+use super::snapshot;
+use crate::cluster::{Row, Table};
+use crate::console::Visit;
+use crate::layout::{self, Page, Section, Tone};
+use crate::{actions, format, sql};
+use axum::response::Response;
+use coffer_stdx::Result;
+use maud::{Markup, html};
+
+/// The field with the fingerprint of the plan that the operator saw.
+const CONFIRMED: &str = "confirmed";
+/// Rows of a plan that are shown.
+const MAX_PLAN_ROWS: usize = 1_000;
+
+pub(crate) async fn review_or_submit(visit: Visit) -> Response {
+    match decide(&visit).await {
+        Ok(response) => response,
+        Err(error) => snapshot::with_error(&visit, Some(&error)).await,
+    }
+}
+
+async fn decide(visit: &Visit) -> Result<Response> {
+    let statement = sql::restore(&visit.fields)?;
+    let plan = visit.execute(&format!("EXPLAIN {statement}")).await?.table;
+    let fingerprint = fingerprint(&statement, &plan);
+    if visit.fields.get(CONFIRMED) == fingerprint {
+        return actions::submit(visit, Ok(statement), "/jobs").await;
+    }
+    let page = Page { section: Section::Repositories, title: "Review restore", refresh: None };
+    Ok(page.render(visit, Ok(review(visit, &statement, &plan, &fingerprint))))
+}
+
+/// Covers what is created, replaced and dropped. Sizes may change without another confirmation.
+fn fingerprint(statement: &str, plan: &Table) -> String {
+    let mut hasher = blake3::Hasher::new();
+    let cells = plan.rows().flat_map(|row| ["Action", "Type", "Table", "Partition"].map(|column| row.get(column)));
+    for text in [statement].into_iter().chain(cells) {
+        hasher.update(&text.len().to_le_bytes()).update(text.as_bytes());
+    }
+    hasher.finalize().to_string()
+}
+
+fn is_destructive(row: &Row<'_>) -> bool {
+    matches!(row.get("Action"), "REPLACE" | "DROP")
+}
+
+fn review(visit: &Visit, statement: &str, plan: &Table, fingerprint: &str) -> Markup {
+    let choices: Vec<_> = visit.fields.iter().filter(|(key, _)| !["csrf", CONFIRMED].contains(key)).collect();
+    let mut rows: Vec<Row<'_>> = plan.rows().collect();
+    let replaced = rows.iter().filter(|row| is_destructive(row)).count();
+    if rows.len() > MAX_PLAN_ROWS {
+        rows.sort_by_key(|row| (!matches!(row.get("Action"), "READ" | "WARNING" | "TOTAL"), !is_destructive(row)));
+    }
+    let cells = |row: &Row<'_>| {
+        let tone = if is_destructive(row) || row.get("Action") == "WARNING" { Tone::Warning } else { Tone::Neutral };
+        [
+            html! { (layout::badge(tone, row.get("Action"))) " " (row.get("Type").to_ascii_lowercase()) },
+            html! { (row.get("Table")) },
+            html! { (row.get("Partition")) },
+            html! { @if let Some(bytes) = row.number("Bytes").filter(|bytes| *bytes > 0) { span.figure { (format::bytes(bytes)) } } },
+            html! { (row.get("Detail")) },
+        ]
+    };
+    let buttons = html! {
+        div.buttons {
+            button formaction="/snapshot" { "Change the selection" }
+            button.(if replaced > 0 { "danger" } else { "primary" }) name=(CONFIRMED) value=(fingerprint) {
+                @if replaced > 0 { "Restore and replace" } @else { "Restore" }
+            }
+        }
+    };
+    html! {
+        @if !visit.fields.get(CONFIRMED).is_empty() {
+            p.notice.bad role="alert" { "Nothing was restored, because the database changed since the last review. Check the plan again." }
+        }
+        @if replaced > 0 {
+            p.verdict.warning { "This replaces " (format::count(replaced, "existing object")) ". Replaced tables and partitions go to the recycle bin." }
+        } @else {
+            p.verdict.good { "No existing data is replaced." }
+        }
+        (layout::table(["Action", "Table", "Partition", "Size", "Detail"], rows.iter().take(MAX_PLAN_ROWS).map(cells)))
+        @if rows.len() > MAX_PLAN_ROWS { p { (rows.len() - MAX_PLAN_ROWS) " more rows; run EXPLAIN with the statement below to see them all." } }
+        h2 { "Statement" }
+        pre { (statement) ";" }
+        (layout::form(visit, "/restore", &choices, buttons))
+    }
+}

@@ -1,0 +1,55 @@
+//! Backup schedules.
+
+use crate::cluster::{Row, Table};
+use crate::console::Visit;
+use crate::fields::url;
+use crate::layout::{self, Page, Section, Tone};
+use axum::response::Response;
+use maud::{Markup, html};
+
+const EXAMPLE: &str = "CREATE BACKUP SCHEDULE hourly FOR DATABASE shop TO safe EVERY 1 HOUR\n\
+                       PROPERTIES (\"keep_last\" = \"24\", \"keep_daily\" = \"14\", \"verify_every\" = \"7 DAY\");";
+
+pub(crate) async fn page(visit: Visit) -> Response {
+    let content = visit.read("SHOW BACKUP SCHEDULES").await.map(|table| content(&visit, &table));
+    Page { section: Section::Schedules, title: "Schedules", refresh: Some(5) }.render(&visit, content)
+}
+
+fn content(visit: &Visit, table: &Table) -> Markup {
+    if table.is_empty() {
+        return layout::empty("There is no schedule yet. Create one with a MySQL client:", EXAMPLE);
+    }
+    let rows: Vec<Row<'_>> = table.rows().collect();
+    let (shown, pages) = layout::paged(visit, "/schedules", &rows);
+    let headings = ["Schedule", "When", "State", "Next run", "Last success", "Actions"];
+    html! { (layout::table(headings, shown.iter().map(|row| cells(visit, *row)))) (pages) }
+}
+
+fn cells(visit: &Visit, row: Row<'_>) -> [Markup; 6] {
+    let (name, repository, error) = (row.get("Name"), row.get("Repository"), row.optional("LastError"));
+    let action =
+        |verb: &str, text: &str| layout::button(visit, "/schedules", &[("verb", verb), ("name", name)], text, name);
+    let paused = row.get("State") == "PAUSED";
+    let state = match (paused, error, row.get("Activity")) {
+        (true, _, _) => layout::badge(Tone::Warning, "PAUSED"),
+        (_, Some(_), _) => layout::badge(Tone::Bad, "FAILING"),
+        (_, _, "IDLE") => layout::badge(Tone::Good, "ACTIVE"),
+        (_, _, activity) => layout::badge(Tone::Busy, activity),
+    };
+    [
+        html! {
+            strong { (name) }
+            small {
+                @if row.get("Database") == "*" { "all databases" } @else { (row.get("Database")) }
+                " to " a href=(url("/repository", &[("name", repository)])) { (repository) }
+            }
+        },
+        html! { (row.get("Schedule")) " (" (row.get("TimeZone")) ")" small { (row.get("Properties")) } },
+        html! { (state) @if let Some(error) = error { small.lines { (error) } } },
+        layout::time(row.optional("NextRun"), "none"),
+        layout::time(row.optional("LastSuccess"), "never"),
+        html! {
+            div.buttons { (action("RUN", "Run now")) @if paused { (action("RESUME", "Resume")) } @else { (action("PAUSE", "Pause")) } }
+        },
+    ]
+}

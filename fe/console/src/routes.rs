@@ -1,0 +1,44 @@
+//! The console's paths.
+
+use crate::cluster::Cluster;
+use crate::console::{Console, Options};
+use crate::pages::{backup, jobs, nodes, overview, repositories, restore, schedules, snapshot};
+use crate::{access, actions};
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::from_fn;
+use axum::routing::{MethodRouter, get, post};
+use std::sync::Arc;
+
+/// A restore form with 10,000 tables fits.
+const MAX_FORM_BYTES: usize = 2 << 20;
+const MAX_LOGIN_BYTES: usize = 16 << 10;
+
+fn asset(content_type: &'static str, content: &'static str) -> MethodRouter<Arc<Console>> {
+    get(move || async move { ([(CONTENT_TYPE, content_type)], content) })
+}
+
+/// All routes. Requests must carry the client's address as `ConnectInfo<SocketAddr>`.
+pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
+    Router::new()
+        .route("/", get(overview::page))
+        .route("/login", get(access::login_form).post(access::log_in).layer(DefaultBodyLimit::max(MAX_LOGIN_BYTES)))
+        .route("/logout", post(access::log_out))
+        .route("/jobs", get(jobs::page))
+        .route("/repositories", get(repositories::list))
+        .route("/repository", get(repositories::one))
+        .route("/snapshot", get(snapshot::page).post(snapshot::page))
+        .route("/schedules", get(schedules::page).post(actions::schedule))
+        .route("/nodes", get(nodes::page))
+        .route("/backup", get(backup::page).post(backup::submit))
+        .route("/restore", post(restore::review_or_submit))
+        .route("/verify", post(actions::verify))
+        .route("/cancel", post(actions::cancel))
+        .route("/console/style.css", asset("text/css; charset=utf-8", include_str!("../assets/style.css")))
+        .route("/console/live.js", asset("text/javascript; charset=utf-8", include_str!("../assets/live.js")))
+        .route("/console/icon.svg", asset("image/svg+xml", include_str!("../assets/icon.svg")))
+        .route_layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
+        .route_layer(from_fn(access::protect))
+        .with_state(Arc::new(Console::new(cluster, options)))
+}

@@ -1,0 +1,59 @@
+//! The snapshots of a repository, parsed from SHOW SNAPSHOT.
+
+use crate::cluster::Table;
+use crate::format::parse_timestamp;
+
+/// The status of a folder without a complete snapshot.
+const INCOMPLETE: &str = "ERROR: No info file found";
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Snapshot {
+    pub(crate) label: String,
+    pub(crate) timestamp: String,
+    /// Seconds since the epoch.
+    pub(crate) time: i64,
+    pub(crate) database: String,
+    pub(crate) kind: String,
+    /// `OK` or an error.
+    pub(crate) status: String,
+    pub(crate) new_bytes: u64,
+    pub(crate) logical_bytes: u64,
+    pub(crate) held: bool,
+    pub(crate) verified: String,
+}
+
+impl Snapshot {
+    /// It is being written or deleted, or was interrupted.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.status == INCOMPLETE
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.status != "OK" && !self.is_incomplete()
+    }
+}
+
+/// Newest first. A label with several timestamps has one line for each in its cells.
+pub(crate) fn parse(table: &Table) -> Vec<Snapshot> {
+    let mut all = Vec::new();
+    for row in table.rows() {
+        for (at, timestamp) in row.get("Timestamp").lines().enumerate() {
+            let line = |column: &str| row.get(column).lines().nth(at).unwrap_or_default();
+            let bytes = |column: &str| line(column).parse::<u64>().unwrap_or(0);
+            all.push(Snapshot {
+                label: row.get("Snapshot").to_owned(),
+                timestamp: timestamp.to_owned(),
+                time: parse_timestamp(timestamp).unwrap_or(0),
+                database: line("Database").to_owned(),
+                kind: line("Type").to_ascii_lowercase(),
+                status: row.get("Status").to_owned(),
+                new_bytes: bytes("NewBytes"),
+                logical_bytes: bytes("NewBytes").saturating_add(bytes("ReusedBytes")),
+                held: line("Hold") == "true",
+                verified: line("LastVerified").to_owned(),
+            });
+        }
+    }
+    all.sort_by(|one, other| (&other.timestamp, &other.label).cmp(&(&one.timestamp, &one.label)));
+    all
+}

@@ -1,0 +1,239 @@
+//! The routes, against a cluster that answers from fixed tables.
+
+use crate::{Cluster, Identity, Options, Outcome, Table, router};
+use async_trait::async_trait;
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::extract::ConnectInfo;
+use axum::http::{HeaderMap, Request, StatusCode};
+use coffer_stdx::{Error, Result};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use tower::ServiceExt;
+
+const HOSTILE: &str = "<script>x</script>\"'`";
+
+#[derive(Default)]
+struct Fake {
+    /// By the beginning of the statement; the last match wins.
+    tables: Mutex<Vec<(&'static str, Table)>>,
+    read: Mutex<Vec<String>>,
+    executed: Mutex<Vec<String>>,
+}
+
+impl Fake {
+    fn answer<const N: usize>(&self, statement: &'static str, columns: [&str; N], rows: Vec<[&str; N]>) {
+        let rows = rows.into_iter().map(|row| row.map(|cell| Some(cell.to_owned())).to_vec()).collect();
+        self.tables.lock().unwrap().push((statement, Table::new(columns.map(str::to_owned).to_vec(), rows)));
+    }
+
+    fn table(&self, who: &Identity, sql: &str) -> Result<Table> {
+        if who.user != "root" {
+            return Err(Error::denied("Access denied; you need ADMIN"));
+        }
+        let tables = self.tables.lock().unwrap();
+        Ok(tables.iter().rfind(|(start, _)| sql.starts_with(start)).map(|(_, table)| table.clone()).unwrap_or_default())
+    }
+}
+
+#[async_trait]
+impl Cluster for Fake {
+    async fn log_in(&self, user: &str, password: &str, host: &str) -> Result<Identity> {
+        let who = Identity { user: user.to_owned(), host: host.to_owned(), account: None };
+        if password == "right" { Ok(who) } else { Err(Error::denied("Access denied")) }
+    }
+
+    async fn read(&self, who: &Identity, sql: &str) -> Result<Table> {
+        self.read.lock().unwrap().push(sql.to_owned());
+        self.table(who, sql)
+    }
+
+    async fn execute(&self, who: &Identity, sql: &str) -> Result<Outcome> {
+        self.executed.lock().unwrap().push(sql.to_owned());
+        Ok(Outcome { table: self.table(who, sql)?, warnings: Vec::new() })
+    }
+}
+
+struct Browser {
+    cluster: Arc<Fake>,
+    routes: Router,
+    cookie: String,
+    csrf: String,
+}
+
+struct Reply {
+    status: StatusCode,
+    headers: HeaderMap,
+    text: String,
+}
+
+impl Reply {
+    fn field(&self, name: &str) -> String {
+        let (_, rest) = self.text.split_once(&format!("name=\"{name}\" value=\"")).unwrap();
+        rest.split('"').next().unwrap().to_owned()
+    }
+}
+
+impl Browser {
+    fn new() -> Browser {
+        let cluster = Arc::new(Fake::default());
+        let routes = router(Arc::clone(&cluster) as Arc<dyn Cluster>, Options { port: 8030, https: true });
+        Browser { cluster, routes, cookie: String::new(), csrf: String::new() }
+    }
+
+    async fn logged_in(user: &str) -> Browser {
+        let mut browser = Browser::new();
+        let reply = browser.post("/login", &[("user", user), ("password", "right")]).await;
+        let cookie = reply.headers["set-cookie"].to_str().unwrap();
+        assert!(["HttpOnly", "SameSite=Lax", "Secure"].iter().all(|flag| cookie.contains(flag)), "{cookie}");
+        browser.cookie = format!("other=1; {}", cookie.split(';').next().unwrap());
+        browser.csrf = browser.get("/").await.field("csrf");
+        browser
+    }
+
+    async fn send(&self, request: axum::http::request::Builder, body: String) -> Reply {
+        let client = ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1)));
+        let request = request.header("host", "fe:8030").header("cookie", &self.cookie).extension(client);
+        let (head, body) =
+            self.routes.clone().oneshot(request.body(Body::from(body)).unwrap()).await.unwrap().into_parts();
+        let text = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().to_vec()).unwrap();
+        assert!(head.headers["content-security-policy"].to_str().unwrap().starts_with("default-src 'none'"));
+        Reply { status: head.status, headers: head.headers, text }
+    }
+
+    async fn get(&self, path: &str) -> Reply {
+        self.send(Request::get(path), String::new()).await
+    }
+
+    fn form(&self, fields: &[(&str, &str)]) -> String {
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).append_pair("csrf", &self.csrf).finish()
+    }
+
+    async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Reply {
+        self.send(Request::post(path).header("origin", "https://fe:8030"), self.form(fields)).await
+    }
+
+    fn executed(&self) -> Vec<String> {
+        std::mem::take(&mut self.cluster.executed.lock().unwrap())
+    }
+}
+
+const PAGES: [&str; 8] = [
+    "/",
+    "/jobs",
+    "/repositories",
+    "/repository?name=r",
+    "/snapshot?repository=r&label=l&timestamp=t",
+    "/schedules",
+    "/nodes",
+    "/backup?database=d",
+];
+const ACTIONS: [&str; 7] = ["/logout", "/snapshot", "/schedules", "/backup", "/restore", "/verify", "/cancel"];
+
+#[tokio::test]
+async fn nothing_runs_without_a_session() {
+    let logged_out = Browser::logged_in("root").await;
+    logged_out.post("/logout", &[]).await;
+    logged_out.cluster.read.lock().unwrap().clear();
+    for browser in [Browser::new(), logged_out] {
+        let refused = browser.post("/login", &[("user", "root"), ("password", "hunter2")]).await;
+        assert!(refused.status == StatusCode::FORBIDDEN && !refused.headers.contains_key("set-cookie"));
+        assert!(!refused.text.contains("hunter2"));
+        for path in PAGES {
+            assert_eq!(browser.get(path).await.headers["location"], "/login", "{path}");
+        }
+        for path in ACTIONS {
+            assert_eq!(browser.post(path, &[]).await.headers["location"], "/login", "{path}");
+        }
+        assert!(browser.cluster.read.lock().unwrap().is_empty() && browser.executed().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_form_needs_its_token_and_the_same_origin() {
+    let browser = Browser::logged_in("root").await;
+    let pause = [("verb", "PAUSE"), ("name", "s")];
+    for path in ACTIONS {
+        assert_eq!(browser.post(path, &[pause[0], pause[1], ("csrf", "")]).await.status, StatusCode::FORBIDDEN);
+    }
+    for (name, value) in [("origin", "https://fe:8031"), ("origin", "null"), ("sec-fetch-site", "same-site")] {
+        for path in ["/schedules", "/login"] {
+            let form = browser.form(&[pause[0], pause[1], ("user", "root"), ("password", "right")]);
+            assert_eq!(browser.send(Request::post(path).header(name, value), form).await.status, StatusCode::FORBIDDEN);
+        }
+    }
+    assert_eq!(browser.post("/backup", &[("label", &"x".repeat(3 << 20))]).await.status, StatusCode::PAYLOAD_TOO_LARGE);
+    assert!(browser.executed().is_empty());
+    browser.post("/schedules", &pause).await;
+    assert_eq!(browser.executed(), ["PAUSE BACKUP SCHEDULE `s`"]);
+}
+
+#[tokio::test]
+async fn names_stay_text_in_pages_and_statements() {
+    let (browser, h) = (Browser::logged_in("root").await, HOSTILE);
+    let details =
+        serde_json::json!({"olap_table_list": [{"name": h, "partition_names": [h]}], "view_list": []}).to_string();
+    let cluster = &browser.cluster;
+    cluster.answer(
+        "SHOW",
+        ["DbName", "Name", "Host", "Snapshot", "Timestamp", "Status", "ErrMsg", "State"],
+        vec![[h; 8]],
+    );
+    cluster.answer("SHOW REPOSITORIES", ["RepoName", "Location"], vec![["r", h], [h, h]]);
+    cluster.answer("SHOW SNAPSHOT ON `r` WHERE", ["Details"], vec![[&details]]);
+    for path in PAGES {
+        let page = browser.get(path).await;
+        assert_eq!(page.status, StatusCode::OK, "{path}");
+        assert!(page.text.contains("&lt;script&gt;x") && !page.text.contains("<script>x"), "{path}: {}", page.text);
+    }
+    browser.post("/cancel", &[("kind", "BACKUP"), ("database", "a`b"), ("label", "c'\\")]).await;
+    browser.post("/cancel", &[("kind", "VERIFY"), ("job", "1 OR 1")]).await;
+    browser.post("/schedules", &[("verb", "DROP"), ("name", "s")]).await;
+    assert_eq!(browser.executed(), [r"CANCEL BACKUP FROM `a``b` WHERE LABEL = 'c''\\'"]);
+}
+
+#[tokio::test]
+async fn an_account_without_admin_sees_the_refusal() {
+    let browser = Browser::logged_in("eve").await;
+    for path in PAGES {
+        let page = browser.get(path).await;
+        assert!(page.status == StatusCode::FORBIDDEN && page.text.contains("you need ADMIN"), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_restore_runs_only_if_the_confirmed_plan_still_holds() {
+    let browser = Browser::logged_in("root").await;
+    let mut form = vec![("repository", "r"), ("label", "l"), ("timestamp", "t"), ("database", "d")];
+    assert!(browser.post("/restore", &form).await.text.contains("Select at least one table"));
+    form.extend([("table", "a"), ("as:a", " b "), ("as:unselected", "c")]);
+    let statement = "RESTORE SNAPSHOT `d`.`l` FROM `r`\nON (`a` AS `b`)\nPROPERTIES ('backup_timestamp' = 't')";
+    let confirm = async |plan: &Reply| {
+        browser.post("/restore", &[&form[..], &[("confirmed", &plan.field("confirmed"))]].concat()).await
+    };
+    browser.cluster.answer("EXPLAIN", ["Action", "Table"], vec![["CREATE", "b"]]);
+    let harmless = browser.post("/restore", &form).await;
+    browser.cluster.answer("EXPLAIN", ["Action", "Table"], vec![["REPLACE", "b"]]);
+    let changed = confirm(&harmless).await;
+    assert!(changed.text.contains("Nothing was restored") && changed.text.contains("Restore and replace"));
+    assert_eq!(browser.executed(), vec![format!("EXPLAIN {statement}"); 2]);
+    assert_eq!(confirm(&changed).await.headers["location"], "/jobs");
+    assert_eq!(browser.executed()[1], statement);
+}
+
+#[tokio::test]
+async fn ten_thousand_snapshots_are_listed_once_and_shown_page_by_page() {
+    let browser = Browser::logged_in("root").await;
+    let cells: Vec<[String; 2]> = (0..10_000)
+        .map(|n| [format!("s{n}"), format!("2024-01-01-{:02}-{:02}-{:02}", n / 3_600, n / 60 % 60, n % 60)])
+        .collect();
+    browser.cluster.answer("SHOW REPOSITORIES", ["RepoId", "RepoName"], vec![["1", "r"]]);
+    let rows = cells.iter().map(|[label, timestamp]| [label.as_str(), timestamp, "OK"]).collect();
+    browser.cluster.answer("SHOW SNAPSHOT", ["Snapshot", "Timestamp", "Status"], rows);
+    for (page, first, last) in [("", 9_999, 9_950), ("&page=2", 9_949, 9_900), ("&page=999", 49, 0)] {
+        let text = browser.get(&format!("/repository?name=r{page}")).await.text;
+        assert!(text.contains(&format!(">s{first}</a>")) && text.contains(&format!(">s{last}</a>")), "{page}");
+        assert!(text.matches("/snapshot?").count() == 50 && text.contains("of 200") && text.len() < 100_000);
+    }
+    assert_eq!(browser.cluster.read.lock().unwrap().iter().filter(|sql| sql.starts_with("SHOW SNAPSHOT")).count(), 1);
+}

@@ -1,0 +1,306 @@
+"""The web console in headless Chromium, against a cluster of three frontends.
+
+Needs COFFER_BIN_DIR, and chromium and chromedriver on PATH. With COFFER_SCREENSHOTS=DIR, each state is saved there at desktop
+and phone width.
+"""
+
+import json
+import os
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+import pymysql
+from selenium import webdriver
+from selenium.common.exceptions import NoSuchElementException, StaleElementReferenceException
+from selenium.webdriver.common.by import By
+from selenium.webdriver.common.keys import Keys
+from selenium.webdriver.support.ui import WebDriverWait
+
+PORTS = 30
+TIMEOUT_S = 90
+PASSWORD = "console-pw-4711"
+HOSTILE = "<img src=x onerror=alert(1)>"
+
+
+def free_ports():
+    """The first of PORTS free ports, below those that the other tests use."""
+    for first in random.sample(range(10_000, 10_900, PORTS), 20):
+        try:
+            for port in range(first, first + PORTS):
+                with socket.socket() as probe:
+                    probe.bind(("127.0.0.1", port))
+        except OSError:
+            continue
+        return first
+    raise RuntimeError("no free ports")
+
+
+def chromium():
+    options = webdriver.ChromeOptions()
+    options.binary_location = shutil.which("chromium")
+    for flag in "headless disable-gpu disable-background-networking disable-component-update disable-sync".split():
+        options.add_argument(f"--{flag}")
+    if os.geteuid() == 0:
+        options.add_argument("--no-sandbox")
+    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
+    return webdriver.Chrome(options, webdriver.ChromeService(shutil.which("chromedriver")))
+
+
+class Console(unittest.TestCase):
+    def setUp(self):
+        self.dir = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="coffer-console-"))) / "cluster"
+        self.addCleanup(self.cluster, "down")
+        self.cluster("up", "--frontends", "3", "--backends", "2", "--port-base", str(free_ports()))
+        self.browser = self.enterContext(chromium())
+        self.resize(1280)
+        # A follower, so that every statement is forwarded.
+        self.frontend = next(one for one in self.processes("frontend") if not one["leader"])
+        host, port = self.frontend["mysql"].split(":")
+        self.connection = self.enterContext(pymysql.connect(host=host, port=int(port), user="root", autocommit=True))
+
+    def cluster(self, *arguments):
+        program = Path(os.environ["COFFER_BIN_DIR"]) / "cofferctl"
+        return subprocess.check_output([program, "cluster", *arguments, "--dir", self.dir], text=True)
+
+    def processes(self, role):
+        return [one for one in json.loads(self.cluster("status", "--output", "json"))["processes"] if one["role"] == role]
+
+    def sql(self, statement):
+        with self.connection.cursor() as cursor:
+            cursor.execute(statement)
+            return cursor.fetchall()
+
+    def until(self, condition, what):
+        gone = (NoSuchElementException, StaleElementReferenceException)
+        try:
+            return WebDriverWait(self.browser, TIMEOUT_S, 0.1, gone).until(lambda _: condition())
+        except Exception as error:
+            raise AssertionError(f"waited for {what}; the page says:\n{self.text()}") from error
+
+    def text(self):
+        return self.browser.execute_script("return document.body.innerText")
+
+    def see(self, *texts):
+        self.until(lambda: all(text in self.text() for text in texts), texts)
+
+    def open(self, path):
+        self.browser.get(f"http://{self.frontend['http']}{path}")
+
+    def keys(self, *keys):
+        webdriver.ActionChains(self.browser).send_keys(*keys).perform()
+
+    def tab_to(self, name):
+        """Press Tab until the element with this accessible name has the focus."""
+        for _ in range(60):
+            self.keys(Keys.TAB)
+            if self.browser.execute_script(
+                "const e = document.activeElement; return e.ariaLabel ?? e.labels?.[0]?.innerText ?? e.innerText"
+            ).strip().startswith(name) and self.browser.execute_script("return document.activeElement != document.body"):
+                return
+        self.fail(f"{name} cannot be reached by keyboard:\n{self.text()}")
+
+    def submit(self):
+        """Press Enter and wait for the next page."""
+        self.browser.execute_script("window.old = true")
+        self.keys(Keys.ENTER)
+        self.until(lambda: self.browser.execute_script("return !window.old && document.readyState == 'complete'"), "a page")
+
+    def press(self, name):
+        self.tab_to(name)
+        self.submit()
+
+    def log_in(self, user, password):
+        self.open("/")
+        self.until(lambda: self.browser.switch_to.active_element.get_attribute("name") == "user", "the login form")
+        self.keys(user, Keys.TAB, password)
+        self.submit()
+
+    def resize(self, width):
+        size = {"width": width, "height": 720, "deviceScaleFactor": 1, "mobile": False}
+        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+
+    def look(self, name):
+        """The page fits both widths, shows no secret, and violates no content security policy."""
+        for width in (390, 1280):
+            self.resize(width)
+            self.assertLessEqual(self.browser.execute_script("return document.documentElement.scrollWidth"), width, name)
+            if folder := os.environ.get("COFFER_SCREENSHOTS"):
+                self.browser.save_screenshot(f"{folder}/{name}-{width}.png")
+        self.assertNotIn(PASSWORD, self.browser.page_source)
+        self.assertEqual(self.browser.find_elements(By.TAG_NAME, "img"), [])
+        self.assertEqual([line for line in self.browser.get_log("browser") if line["source"] != "network"], [])
+
+    def status(self, database):
+        self.open("/")
+        return self.browser.find_element(By.XPATH, f"//tr[td[1]//strong='{database}']//span[contains(@class,'badge')]").text
+
+    def recent(self, title, result):
+        row = f"//tr[contains(td[1],'{title}') and contains(td[2],'{result}')]"
+        self.until(lambda: self.browser.find_element(By.XPATH, row), f"{title}: {result}")
+
+    def test_an_operator_with_a_keyboard(self):
+        self.empty_cluster()
+        self.back_up()
+        self.restore_a_dropped_table()
+        self.schedules()
+        self.cancel_a_slow_job()
+        self.leader_change()
+        self.damage()
+        self.account_without_admin()
+
+    def empty_cluster(self):
+        self.sql(f"CREATE USER ops IDENTIFIED BY '{PASSWORD}'")
+        self.sql("GRANT ADMIN_PRIV ON *.* TO ops")
+        self.log_in("ops", "wrong")
+        self.see("Access denied")
+        self.look("login")
+        self.log_in("ops", PASSWORD)
+        self.assertEqual(self.browser.execute_script("return document.cookie"), "")
+        for page, text in [("Jobs", "No job"), ("Repositories", "no repository"), ("Schedules", "no schedule")]:
+            self.press(page)
+            self.see(text)
+        self.press("Overview")
+        self.see("no databases")
+        self.look("empty")
+
+    def load(self, table, rows):
+        values = ",".join(f"({n}, '{random.randbytes(100).hex()}')" for n in range(rows))
+        self.sql(f"INSERT INTO {table} VALUES {values}")
+
+    def back_up(self):
+        for table in ("shop.sales", "shop.stock", "ledger.entries"):
+            self.sql(f"CREATE DATABASE IF NOT EXISTS {table.split('.')[0]}")
+            self.sql(
+                f"CREATE TABLE {table} (id INT, note STRING) DUPLICATE KEY(id) DISTRIBUTED BY HASH(id) BUCKETS 4 "
+                "PROPERTIES ('replication_num' = '1')"
+            )
+            self.load(table, 2_000)
+        self.sql(
+            f"CREATE REPOSITORY safe WITH BROKER local_broker ON LOCATION 'file://{self.dir}/repos/safe' "
+            f"PROPERTIES ('encryption.passphrase' = '{PASSWORD}')"
+        )
+        self.assertEqual(self.status("shop"), "UNPROTECTED")
+        self.press("Back up now: shop")
+        self.tab_to("Label")
+        self.keys(HOSTILE)
+        self.submit()
+        self.see(HOSTILE)
+        self.look("refused")
+        self.tab_to("Label")
+        self.keys("monday")
+        self.submit()
+        self.recent("Back up shop as monday", "FINISHED")
+        self.assertEqual(self.status("shop"), "OK")
+        self.see("At risk: 1 of 2 databases")
+        self.assertLess(self.text().index("ledger"), self.text().index("shop"))
+
+    def restore_a_dropped_table(self):
+        checksum = "SELECT count(*), checksum(id, note) FROM shop.{}"
+        before = self.sql(checksum.format("sales"))
+        self.sql("DROP TABLE shop.sales FORCE")
+        self.press("Restore: shop")
+        self.tab_to("Restore stock as")
+        self.keys("stock_copy")
+        self.look("snapshot")
+        self.press("Review restore")
+        self.see("No existing data is replaced", "ON (`sales`, `stock` AS `stock_copy`)")
+        self.assertEqual(self.sql("SHOW RESTORE FROM shop"), ())
+        self.look("review")
+        self.tab_to("Change the selection")
+        self.press("Restore")
+        self.recent("Restore monday into shop", "FINISHED")
+        self.assertEqual(self.sql(checksum.format("sales")), before)
+        self.assertEqual(self.sql(checksum.format("stock_copy")), self.sql(checksum.format("stock")))
+
+        def audited():
+            lines = [json.loads(line) for log in self.dir.rglob("audit.log") for line in log.read_text().splitlines()]
+            return {line["statement"].split()[0] for line in lines if line["user"] == "ops" and "statement" in line}
+
+        self.until(lambda: audited() == {"BACKUP", "EXPLAIN", "RESTORE"}, "the audit log")
+
+    def schedules(self):
+        self.sql("CREATE BACKUP SCHEDULE hourly FOR DATABASE shop TO safe EVERY 1 HOUR PROPERTIES ('keep_last' = '24')")
+        self.press("Schedules")
+        self.press("Run now: hourly")
+        self.until(lambda: "never" not in self.text() and "ACTIVE" in self.text(), "the run")
+        self.press("Pause: hourly")
+        self.see("PAUSED")
+        self.assertEqual(self.sql("SHOW BACKUP SCHEDULES")[0][4], "PAUSED")
+        self.press("Resume: hourly")
+        self.look("schedules")
+        self.press("Overview")
+        self.look("overview")
+
+    def cancel_a_slow_job(self):
+        self.sql("ALTER REPOSITORY safe SET PROPERTIES ('max_bytes_per_second' = '4096')")
+        self.sql("BACKUP SNAPSHOT ledger.slow TO safe")
+        self.press("Jobs")
+        self.see("UPLOADING", "Backend 127.0.0.1:")
+        self.look("busy")
+        self.tab_to("Cancel: Back up ledger as slow")
+        # The focus survives a refresh that replaces the button.
+        self.browser.execute_script("document.activeElement.dataset.old = 1")
+        self.until(lambda: not self.browser.find_elements(By.CSS_SELECTOR, "[data-old]"), "a refresh")
+        self.submit()
+        self.recent("Back up ledger as slow", "CANCELLED")
+        self.sql("ALTER REPOSITORY safe SET PROPERTIES ('max_bytes_per_second' = '0')")
+
+    def leader_change(self):
+        self.press("Nodes")
+        self.see("LEADER", "Clock ahead ms")
+        leader = next(one for one in self.processes("frontend") if one["leader"])
+        self.assertNotEqual(leader["name"], self.frontend["name"])
+        os.kill(leader["pid"], signal.SIGKILL)
+        self.see("DOWN", "LEADER")
+        self.look("nodes")
+        self.press("Overview")
+        self.press("Back up now: ledger")
+        self.press("Back up now")
+        self.recent("Back up ledger as manual_", "FINISHED")
+        self.press("Overview")
+        self.see("Yes. Every database")
+
+    def damage(self):
+        self.sql("DROP SNAPSHOT `{}` ON safe".format(self.sql("SHOW BACKUP FROM ledger")[-1][1]))
+        self.assertEqual(self.status("ledger"), "UNPROTECTED")
+        for pack in (self.dir / "repos").glob("**/packs/*/*/*"):
+            pack.write_bytes(pack.read_bytes()[:-1])
+        self.press("Repositories")
+        self.press("safe")
+        self.press("Verify every byte")
+        self.recent("Verify repository safe", "DAMAGE FOUND")
+        self.look("failed")
+        self.assertEqual(self.status("shop"), "DAMAGED")
+        self.look("damaged")
+        self.open("/repository?name=safe")
+        self.see("DAMAGED", "Timeline")
+        self.look("repository")
+
+    def account_without_admin(self):
+        self.sql(f"CREATE USER reader IDENTIFIED BY '{PASSWORD}'")
+        self.press("Log out")
+        self.log_in("reader", PASSWORD)
+        for path in ("/", "/jobs", "/repositories", "/repository?name=safe&page=1", "/schedules", "/nodes"):
+            self.open(path)
+            self.see("Access denied")
+            self.assertNotIn("shop", self.text())
+        self.look("denied")
+        # The session and its token are valid, so only the missing privilege stops this request.
+        self.browser.execute_script(
+            "const form = document.forms[0]; form.action = '/schedules';"
+            "for (const [name, value] of [['verb', 'PAUSE'], ['name', 'hourly']])"
+            "  form.append(Object.assign(document.createElement('input'), {name, value, type: 'hidden'}))"
+        )
+        self.press("Log out")
+        self.assertIn("Access denied", self.browser.find_element(By.CSS_SELECTOR, "[role=status]").text)
+        self.assertEqual(self.sql("SHOW BACKUP SCHEDULES")[0][4], "ACTIVE")
+
+
+if __name__ == "__main__":
+    unittest.main()
