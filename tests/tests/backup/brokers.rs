@@ -32,7 +32,9 @@ fn limit(value: &str) -> String {
 }
 
 fn restore(timestamp: &str) -> String {
-    format!("RESTORE SNAPSHOT d.s FROM r ON (t AS u) PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")
+    format!(
+        "RESTORE SNAPSHOT d.s FROM r ON (t AS u) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    )
 }
 
 /// A number of a broker's metrics page, by the line up to it; 0 when there is none.
@@ -82,7 +84,10 @@ async fn a_job_goes_on_when_its_broker_is_killed() -> Outcome {
 
     sql.run("DROP TABLE d.t").await?;
     sql.run(&limit("64K")).await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+    sql.run(&format!(
+        "RESTORE SNAPSHOT d.s FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    ))
+    .await?;
     let victim = busy(&cluster, "read").await?.name.clone();
     eventually("a file that is half there shows", LIMIT, || async {
         let row = cluster.sql().query("SHOW RESTORE FROM d").await?.pop().context("a job")?;

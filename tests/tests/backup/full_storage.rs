@@ -40,7 +40,10 @@ async fn fills_up(sql: &mut Sql, says: &[&str]) -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     sql.run("DROP TABLE d.small").await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+    sql.run(&format!(
+        "RESTORE SNAPSHOT d.s FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    ))
+    .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(sql, "d.small").await?, before);
     Ok(())

@@ -27,7 +27,7 @@ async fn a_table_survives_in_hdfs() -> Outcome {
         sql.job_finished("SHOW BACKUP FROM d").await?;
         let timestamp = sql.timestamp(name, "s").await?;
         sql.run("DROP TABLE d.t").await?;
-        sql.run(&format!("RESTORE SNAPSHOT d.s FROM {name} PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")"))
+        sql.run(&format!("RESTORE SNAPSHOT d.s FROM {name} PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"))
             .await?;
         sql.job_finished("SHOW RESTORE FROM d").await?;
         assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
@@ -114,7 +114,8 @@ async fn a_backup_goes_on_when_the_other_namenode_takes_over() -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     let restore = "RESTORE SNAPSHOT d.s FROM r ON (t AS u)";
-    sql.run(&format!("{restore} PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+    sql.run(&format!("{restore} PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"))
+        .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(&mut sql, "d.u").await?, before);
     Ok(())
@@ -147,7 +148,8 @@ async fn a_backup_goes_on_when_a_datanode_dies_in_the_middle_of_its_upload() -> 
         sql.job_finished("SHOW BACKUP FROM d").await?;
         let timestamp = sql.timestamp(name, "s").await?;
         let restore = format!("RESTORE SNAPSHOT d.s FROM {name} ON (t AS {name})");
-        sql.run(&format!("{restore} PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+        sql.run(&format!("{restore} PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"))
+            .await?;
         sql.job_finished("SHOW RESTORE FROM d").await?;
         assert_eq!(fingerprint(&mut sql, &format!("d.{name}")).await?, before);
         hdfs.tell("start dn1")?;

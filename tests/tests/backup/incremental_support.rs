@@ -11,6 +11,8 @@ use std::time::Duration;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) const INCREMENTAL: &str = "PROPERTIES ('type' = 'incremental')";
+/// Without it a restore in the same cluster would say nothing about the repository.
+pub(crate) const FORCE_DOWNLOAD: &str = "PROPERTIES ('force_download' = 'true')";
 /// The number of small rowsets that triggers a compaction.
 pub(crate) const COMPACTION_ROWSETS: u64 = 8;
 
@@ -261,7 +263,7 @@ impl<'a> Database<'a> {
         let target = format!("restored_{}", self.site.restores.fetch_add(1, Ordering::Relaxed));
         self.run(&format!("CREATE DATABASE {target}")).await?;
         let mut sql = self.site.cluster.sql().in_database(&target);
-        sql.run(&format!("RESTORE SNAPSHOT {label} FROM {}", self.repository)).await?;
+        sql.run(&format!("RESTORE SNAPSHOT {label} FROM {} {FORCE_DOWNLOAD}", self.repository)).await?;
         sql.job_finished("SHOW RESTORE").await?;
         assert_eq!(contents(sql).await?, self.snapshots[label], "{}.{label}", self.name);
         Ok(())

@@ -100,7 +100,9 @@ impl Held {
 }
 
 fn restore(timestamp: &str, objects: &str) -> String {
-    format!("RESTORE SNAPSHOT d.s FROM r {objects} PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")
+    format!(
+        "RESTORE SNAPSHOT d.s FROM r {objects} PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    )
 }
 
 async fn last(sql: &mut Sql, show: &str) -> anyhow::Result<Row> {

@@ -17,6 +17,7 @@ mod prune;
 mod repository;
 mod rescue;
 mod restore_options;
+mod restore_sources;
 mod s3;
 mod schedules;
 mod shared_location;

@@ -33,7 +33,10 @@ async fn a_dropped_table_comes_back_whole() -> Outcome {
 
     sql.run("DROP TABLE d.t FORCE").await?;
     assert!(sql.error("SELECT count(*) FROM d.t").await?.message.contains('t'));
-    sql.run(&format!("RESTORE SNAPSHOT d.s1 FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+    sql.run(&format!(
+        "RESTORE SNAPSHOT d.s1 FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    ))
+    .await?;
     let row = sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!((row.get("Label"), row.get("Timestamp")), ("s1", timestamp.as_str()));
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
@@ -56,7 +59,7 @@ async fn one_partition_can_be_saved_and_restored_under_another_name() -> Outcome
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "part").await?;
     sql.run(&format!(
-        "RESTORE SNAPSHOT d.part FROM r ON (t AS copy) PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")"
+        "RESTORE SNAPSHOT d.part FROM r ON (t AS copy) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
     ))
     .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
@@ -108,7 +111,7 @@ async fn a_restore_over_a_living_table_brings_the_old_rows_back() -> Outcome {
 
     StreamLoad::new(cluster.frontend(), "d", "t").header("label", "later").must_succeed(csv(3, 9_000, 50)).await?;
     assert_ne!(fingerprint(&mut sql, "d.t").await?, before);
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t) PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\")"))
+    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\")"))
         .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
@@ -122,7 +125,7 @@ async fn show_has_the_columns_operators_know() -> Outcome {
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     sql.job_finished("SHOW BACKUP FROM d WHERE SnapshotName = \"s\"").await?;
     let timestamp = sql.timestamp("r", "s").await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t AS u) PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")"))
+    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t AS u) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"))
         .await?;
     sql.job_finished("SHOW RESTORE FROM d WHERE LABEL = \"s\"").await?;
 

@@ -88,7 +88,7 @@ async fn a_directory_without_a_broker_saves_and_restores() -> Outcome {
     let refused = sql.error("BACKUP SNAPSHOT d.s2 TO archive ON (t)").await?;
     assert!(refused.message.contains("Repository archive is read only"), "{}", refused.message);
     sql.run("DROP TABLE d.t").await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM archive PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+    sql.run(&format!("RESTORE SNAPSHOT d.s FROM archive PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")")).await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
     assert_eq!(files(&cluster.repos())?, untouched);
@@ -431,7 +431,7 @@ async fn ten_thousand_labels_are_shown_and_hold_up_no_backup() -> Outcome {
     // They are what they look like.
     let timestamp = sql.timestamp("r", "label_05000").await?;
     sql.run("DROP TABLE d.t").await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.label_05000 FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")"))
+    sql.run(&format!("RESTORE SNAPSHOT d.label_05000 FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"))
         .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(sql.scalar("SELECT COUNT(*) FROM d.t").await?, "0");

@@ -40,7 +40,10 @@ async fn a_table_survives_in_s3() -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     sql.run("DROP TABLE d.t").await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+    sql.run(&format!(
+        "RESTORE SNAPSHOT d.s FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    ))
+    .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
 
@@ -119,7 +122,10 @@ async fn a_table_survives_in_s3_without_a_broker() -> Outcome {
     sql.run(&format!("ALTER REPOSITORY r SET PROPERTIES (\"s3.secret_key\" = \"{}\")", s3.secret)).await?;
 
     sql.run("DROP TABLE d.t").await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+    sql.run(&format!(
+        "RESTORE SNAPSHOT d.s FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    ))
+    .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
     Ok(())

@@ -64,7 +64,10 @@ async fn restored_keys(sql: &mut Sql, label: &str) -> anyhow::Result<u64> {
     let timestamp = sql.timestamp("r", label).await?;
     sql.run("CREATE DATABASE restored").await?;
     let properties = format!("'backup_timestamp' = '{timestamp}', 'replication_num' = '1'");
-    sql.run(&format!("RESTORE SNAPSHOT restored.`{label}` FROM r PROPERTIES ({properties})")).await?;
+    sql.run(&format!(
+        "RESTORE SNAPSHOT restored.`{label}` FROM r PROPERTIES ('force_download' = 'true', {properties})"
+    ))
+    .await?;
     sql.job_finished("SHOW RESTORE FROM restored").await?;
     let rows = sql.table("SELECT k, v FROM restored.t ORDER BY k").await?;
     let expected: Vec<Vec<String>> = (1..=rows.len()).map(|key| vec![key.to_string(); 2]).collect();

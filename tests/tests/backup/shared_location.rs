@@ -70,7 +70,7 @@ async fn backups_outlive_an_expired_repo_info() -> Outcome {
     std::fs::remove_file(&info)?;
     sql.run(&format!("CREATE READ ONLY REPOSITORY reader {location}")).await?;
     let timestamp = sql.timestamp("reader", "s").await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM reader ON (t AS u) PROPERTIES ('backup_timestamp' = '{timestamp}')"))
+    sql.run(&format!("RESTORE SNAPSHOT d.s FROM reader ON (t AS u) PROPERTIES ('force_download' = 'true', 'backup_timestamp' = '{timestamp}')"))
         .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(sql.scalar("SELECT k FROM d.u").await?, "1");

@@ -142,7 +142,9 @@ async fn saved(holds: &Path, backend: &str, state: &str) -> anyhow::Result<(Clus
     let timestamp = sql.timestamp("r", "s").await?;
     sql.run("CREATE DATABASE e").await?;
     std::fs::write(holds.join(state), "")?;
-    let restore = format!("RESTORE SNAPSHOT e.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")");
+    let restore = format!(
+        "RESTORE SNAPSHOT e.s FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    );
     let before = fingerprint(&mut sql, "d.t").await?;
     Ok((cluster, restore, before))
 }

@@ -90,7 +90,7 @@ async fn create_repository(cluster: &Cluster) -> Outcome {
 /// Restore `d.t` from a backup under another name, and wait until that is done.
 async fn restore(sql: &mut Sql, label: &str, table: &str) -> Outcome {
     let timestamp = sql.timestamp("r", label).await?;
-    let properties = format!("PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")");
+    let properties = format!("PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")");
     sql.run(&format!("RESTORE SNAPSHOT d.{label} FROM r ON (t AS {table}) {properties}")).await?;
     sql.job_finished(RESTORE).await.map(|_| ())
 }
@@ -198,7 +198,7 @@ async fn round(cluster: &Arc<Cluster>, holds: &Path, seed: &mut u64, round: u64,
         sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r ON (t)")).await?;
     } else {
         let timestamp = sql.timestamp("r", "s").await?;
-        let properties = format!("PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")");
+        let properties = format!("PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")");
         sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t AS {table}) {properties}")).await?;
     }
     eventually("the job is held, and loads go on", LIMIT, || async {

@@ -35,7 +35,9 @@ async fn tour(cluster: &Cluster, victim: &str) -> Outcome {
     let timestamp = sql.timestamp("r", "s").await?;
     sql.run("DROP TABLE d.t").await?;
     cluster.crash(victim).await?;
-    let restore = format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")");
+    let restore = format!(
+        "RESTORE SNAPSHOT d.s FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    );
     cluster.sql().run(&restore).await?;
     cluster.crash(victim).await?;
     let mut sql = cluster.sql();

@@ -138,7 +138,7 @@ async fn locks_are_extended_and_respected(bucket: &Bucket, access: &str, key: &s
     let (rows, timestamp) = (fingerprint(&mut sql, "d.t").await?, sql.timestamp("r", "one").await?);
     sql.run("DROP TABLE d.t").await?;
     sql.run(&format!(
-        "RESTORE SNAPSHOT d.one FROM r PROPERTIES ('backup_timestamp' = '{timestamp}', 'replication_num' = '1')"
+        "RESTORE SNAPSHOT d.one FROM r PROPERTIES ('force_download' = 'true', 'backup_timestamp' = '{timestamp}', 'replication_num' = '1')"
     ))
     .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;

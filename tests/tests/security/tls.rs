@@ -60,7 +60,10 @@ async fn processes_and_clients_speak_tls_and_strangers_get_nothing() -> Outcome 
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     sql.run("DROP TABLE d.t").await?;
-    sql.run(&format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
+    sql.run(&format!(
+        "RESTORE SNAPSHOT d.s FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
+    ))
+    .await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
     pages(&cluster, &ours, &theirs).await?;

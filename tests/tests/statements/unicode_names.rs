@@ -34,7 +34,7 @@ async fn round_trip(cluster: &Cluster, create: &str) -> Outcome {
         assert_eq!(sql.query("SHOW SNAPSHOT ON 仓库").await?[0].get("Snapshot"), label);
         let timestamp = sql.timestamp("仓库", label).await?;
         sql.run("CREATE DATABASE Склад").await?;
-        sql.run(&format!("RESTORE SNAPSHOT Склад.`{label}` FROM 仓库 PROPERTIES ('backup_timestamp' = '{timestamp}')"))
+        sql.run(&format!("RESTORE SNAPSHOT Склад.`{label}` FROM 仓库 PROPERTIES ('force_download' = 'true', 'backup_timestamp' = '{timestamp}')"))
             .await?;
         sql.job_finished("SHOW RESTORE FROM Склад").await?;
         for name in ["库存", "Übersicht"] {

@@ -78,7 +78,7 @@ impl Stage {
         // Good for a restore.
         let timestamp = self.cluster.sql().timestamp("r", &label).await?;
         let restore = format!(
-            "RESTORE SNAPSHOT d.{label} FROM r ON (t AS {label}) PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")"
+            "RESTORE SNAPSHOT d.{label} FROM r ON (t AS {label}) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
         );
         self.cluster.sql().run(&restore).await?;
         self.cluster.sql().job_finished("SHOW RESTORE FROM d").await?;
@@ -94,7 +94,7 @@ impl Stage {
         }
         let timestamp = sql.timestamp("r", "base").await?;
         let submit = format!(
-            "RESTORE SNAPSHOT d.base FROM r ON (t AS {table}) PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")"
+            "RESTORE SNAPSHOT d.base FROM r ON (t AS {table}) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
         );
         self.lose_leader(fault, state, (&submit, "SHOW RESTORE FROM d")).await?;
         self.compare(&table).await
