@@ -1,14 +1,20 @@
 //! The command line: every command, every option, every default.
 
+mod cutover;
 mod examples;
 mod incremental;
+mod jobs;
+mod migrate;
 mod operate;
 mod protection;
 mod repository;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+pub(crate) use cutover::CutoverArgs;
 pub(crate) use incremental::{IncrementalArgs, Scenario};
-pub(crate) use operate::{CompletionArgs, DoctorArgs, MigrateArgs};
+pub(crate) use jobs::{BackupJobArgs, JobArgs, RestoreJobArgs, VerifyJobArgs};
+pub(crate) use migrate::MigrateArgs;
+pub(crate) use operate::{CompletionArgs, DoctorArgs};
 pub(crate) use protection::ProtectionArgs;
 pub(crate) use repository::{ExportArgs, LocationArgs, RepositoryCommand, ShowArgs, VerifyArgs, VerifyMode};
 use std::path::PathBuf;
@@ -24,6 +30,12 @@ pub(crate) struct Cli {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Back up a database and wait for the job.
+    Backup(BackupJobArgs),
+    /// Restore a database or some of its tables and wait for the job.
+    Restore(RestoreJobArgs),
+    /// Have a cluster check a repository or one snapshot, and wait for the result.
+    Verify(VerifyJobArgs),
     /// A local cluster: frontend, backends and brokers on this machine's loopback.
     #[command(subcommand, after_help = examples::CLUSTER)]
     Cluster(ClusterCommand),
@@ -33,7 +45,7 @@ pub(crate) enum Command {
     Bench(BenchArgs),
     /// Check a deployment: ports, clocks, disks, limits, versions, brokers, replicas; say what to do.
     Doctor(DoctorArgs),
-    /// Move a database to another cluster through a repository, and compare both.
+    /// Move a database to another cluster through a repository, or keep a standby of it there.
     Migrate(MigrateArgs),
     /// Read a repository without a cluster: list, describe, verify and export its snapshots.
     #[command(subcommand, after_help = repository::EXAMPLES)]
@@ -275,6 +287,8 @@ pub(crate) enum BenchCommand {
     Incremental(IncrementalArgs),
     /// Rates of encrypted backups, restores and full verification, compared with plain ones and restic.
     Protection(ProtectionArgs),
+    /// The write pause of `migrate --cutover` under a steady writer, for a small and a large database.
+    Cutover(CutoverArgs),
 }
 
 /// `bench backup`.
@@ -307,6 +321,12 @@ pub(crate) struct BackupBenchArgs {
     /// Its tablets.
     #[arg(long, default_value_t = 12)]
     pub(crate) buckets: u32,
+    /// Milliseconds that a local proxy adds to each round trip to S3, for Coffer and the other tools alike.
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=1_000))]
+    pub(crate) latency: u64,
+    /// Bytes per second that the proxy allows on each connection, such as 20MiB; 0 is unlimited.
+    #[arg(long, default_value = "0")]
+    pub(crate) connection_rate: Size,
     /// Parallel transfers for big tablets, in the other tools that have such a setting.
     #[arg(long, default_value_t = 8)]
     pub(crate) streams: usize,

@@ -7,6 +7,8 @@
 mod backup;
 mod catalog;
 mod common;
+mod cpu;
+mod cutover;
 mod ddl;
 mod failover;
 mod files;
@@ -62,6 +64,7 @@ pub(crate) async fn run(args: &BenchArgs) -> Result<()> {
         Some(BenchCommand::Backup(args)) => return backup::run(args).await,
         Some(BenchCommand::Incremental(args)) => return incremental::run(args).await,
         Some(BenchCommand::Protection(args)) => return protection::run(args).await,
+        Some(BenchCommand::Cutover(args)) => return cutover::run(args).await,
         None => {}
     }
     let up = UpArgs {
@@ -139,7 +142,8 @@ async fn round_trip(session: &mut Session, state: &State, label: &str, figures: 
     forget_peaks(state)?;
     let restore = format!(
         "RESTORE SNAPSHOT bench.{label} FROM bench_repo \
-         PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\")"
+         PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\", \
+         \"force_download\" = \"true\")"
     );
     figures.restore.push(timed(session, &restore, "SHOW RESTORE FROM bench").await?);
     remember_peaks(state, &format!("restore, {label}"), &mut figures.memory);

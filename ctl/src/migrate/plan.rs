@@ -105,6 +105,32 @@ pub(super) struct Plan {
 
 /// Compare both sides with the request.
 pub(super) fn plan(request: &Request, from: &Side, to: &Side) -> Plan {
+    let mut plan = assess(request, from, to);
+    if from.tables.as_ref().is_some_and(BTreeMap::is_empty) {
+        plan.objections.push(format!("database {} has no tables at the source", request.database));
+    }
+    plan
+}
+
+/// The same for a standby, which waits for running jobs and may start empty. One that `exists` replaces its tables and
+/// reuses their files.
+pub(super) fn for_standby(request: &Request, from: &Side, to: &Side, exists: bool) -> Plan {
+    let (from, mut to) = (Side { busy: None, ..from.clone() }, Side { busy: None, ..to.clone() });
+    let tables = to.tables.as_mut().map(std::mem::take).unwrap_or_default();
+    let partitions = tables.values().flat_map(BTreeMap::values);
+    to.free_bytes += partitions.map(|partition| partition.bytes * partition.replicas).sum::<u64>();
+    let mut plan = assess(request, &from, &to);
+    if !exists && !tables.is_empty() {
+        plan.objections.push(format!(
+            "database {0} has tables at the target and is not a standby. To have all of them replaced, run there: ALTER \
+             DATABASE `{0}` SET PROPERTIES (\"standby\" = \"true\")",
+            request.database
+        ));
+    }
+    plan
+}
+
+fn assess(request: &Request, from: &Side, to: &Side) -> Plan {
     let mut plan = Plan::default();
     let database = &request.database;
     match &from.tables {
@@ -145,9 +171,6 @@ fn choose(plan: &mut Plan, request: &Request, there: &BTreeMap<String, Partition
     }
     let wanted = |name: &&String| request.tables.is_empty() || request.tables.contains(name);
     plan.tables = there.keys().filter(wanted).cloned().collect();
-    if there.is_empty() {
-        plan.objections.push(format!("database {} has no tables at the source", request.database));
-    }
 }
 
 fn objections(plan: &mut Plan, request: &Request, from: &Side, to: &Side) {
@@ -335,6 +358,15 @@ pub(super) mod tests {
         let (from, mut to) = sides();
         to.free_bytes = 6_000;
         assert!(plan(&request(), &from, &to).objections[0].contains("are needed at the target"));
+    }
+
+    #[test]
+    fn only_a_standby_has_its_tables_replaced() {
+        let (from, mut to) = sides();
+        (to.tables, to.busy, to.free_bytes) = (from.tables.clone(), Some("RESTORE x".to_owned()), 1_000);
+        assert_eq!(for_standby(&request(), &from, &to, true).objections, Vec::<String>::new());
+        let objections = for_standby(&request(), &from, &to, false).objections;
+        assert!(objections.len() == 1 && objections[0].contains("is not a standby"), "{objections:?}");
     }
 
     #[test]

@@ -8,11 +8,12 @@ type Properties = [(String, String)];
 const NUMBER: &str = "replication_num";
 const ALLOCATION: &str = "replication_allocation";
 const MIN_TIMEOUT_S: u64 = 600;
-const SWITCHES: [&str; 8] = [
+const SWITCHES: [&str; 9] = [
     "allow_load",
     "atomic_restore",
     "clean_partitions",
     "clean_tables",
+    "force_download",
     "force_replace",
     "reserve_colocate",
     "reserve_dynamic_partition_enable",
@@ -67,7 +68,7 @@ fn fault(key: &str, value: &str) -> Option<String> {
         "is_being_synced" => among(&["false"]),
         "medium_allocation_mode" => among(&["strict", "adaptive"]),
         "storage_medium" => among(&["hdd", "ssd", "same_with_upstream"]),
-        "backup_timestamp" => Some("the migration sets it".to_owned()),
+        "backup_timestamp" | "mirror" | "purge_replaced" | "standby_owner" => Some("the migration sets it".to_owned()),
         key if SWITCHES.contains(&key) => among(&["true", "false"]),
         _ => Some("RESTORE takes no such property; HELP RESTORE lists them".to_owned()),
     }

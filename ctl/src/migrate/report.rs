@@ -1,15 +1,20 @@
-//! What is printed: the plan before, the report after. Pure.
+//! What is printed: the plan before, the report after.
 
 use super::compare::{COLUMNS, Compared, Outcome};
+use super::left_behind;
 use super::plan::{Plan, Request, size};
 use super::progress::{Moved, State};
+use crate::cli::Output;
 use crate::screen;
+use coffer_stdx::{Error, Result, fsx};
 use serde::Serialize;
+use std::path::Path;
 
 /// What helps when the source went on.
 const CATCH_UP: &str = "\
 Do the same at the target. Or move those tables anew: stop their loads, drop or rename them at the target, and migrate
-with --tables, a new --dir and, if you gave one, a new --label. The same command again only compares.";
+with --tables, a new --dir and, if you gave one, a new --label. The same command again only compares.
+To move a database that is taking writes, use --cutover.";
 
 /// What all partitions together say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -75,6 +80,8 @@ pub(super) struct Report<'a> {
     pub(super) later: Vec<&'a Compared>,
     /// Rows at the target that were counted.
     pub(super) rows: u64,
+    /// What the migration does not carry.
+    pub(super) left_behind: Vec<String>,
 }
 
 impl<'a> Report<'a> {
@@ -91,6 +98,7 @@ impl<'a> Report<'a> {
             partitions,
             later,
             rows: partitions.iter().filter_map(|one| one.rows).sum(),
+            left_behind: Vec::new(),
         }
     }
 
@@ -138,6 +146,7 @@ impl<'a> Report<'a> {
                 lines.extend([format!("{what} warned: {}", moved.warnings), String::new()]);
             }
         }
+        lines.extend(left_behind::lines(&self.left_behind));
         lines.extend(self.only_counted());
         let equal = self.partitions.iter().filter(|one| one.outcome == Outcome::Equal).count();
         let all = self.partitions.iter().filter(|one| one.partition != COLUMNS).count();
@@ -174,23 +183,48 @@ fn moved(what: &str, moved: &Moved) -> String {
     format!("{what}: {} in {:.0} s, {}/s", size(moved.bytes), moved.seconds, size(rate))
 }
 
-/// What will happen, before anything does.
+/// Writes `report.json` and `report.txt`.
+pub(super) fn save(dir: &Path, report: &impl Serialize, text: &str) -> Result<()> {
+    fsx::create_dir(dir)?;
+    fsx::write_durably(&dir.join("report.json"), json(report)?.as_bytes())?;
+    fsx::write_durably(&dir.join("report.txt"), format!("{text}\n").as_bytes())
+}
+
+pub(super) fn print(output: Output, report: &impl Serialize, text: &str) -> Result<()> {
+    match output {
+        Output::Text => screen::line(text),
+        Output::Json => screen::line(&json(report)?),
+    }
+    Ok(())
+}
+
+fn json(report: &impl Serialize) -> Result<String> {
+    serde_json::to_string_pretty(report).map_err(|error| Error::bug(format!("report: {error}")))
+}
+
+/// What a single copy will do, before it does anything.
 pub(super) fn plan(plan: &Plan, request: &Request, label: &str) -> String {
-    let mut lines = vec![
-        format!(
-            "{} tables, {} partitions, {} views, about {} rows and {} (with replicas at the target {}) of {}",
-            plan.tables.len() - plan.views.len(),
-            plan.partitions,
-            plan.views.len(),
-            plan.rows,
-            size(plan.bytes),
-            size(plan.target_bytes),
-            request.database
-        ),
-        format!("  1. at {}: BACKUP SNAPSHOT {}.{label} TO {}", request.from, request.database, request.repository),
-        format!("  2. at {}: RESTORE SNAPSHOT {}.{label} FROM {}", request.to, request.database, request.to_repository),
-        "  3. compare rows and checksums of every column, list what was loaded after the snapshot".to_owned(),
+    let steps = [
+        format!("at {}: BACKUP SNAPSHOT {}.{label} TO {}", request.from, request.database, request.repository),
+        format!("at {}: RESTORE SNAPSHOT {}.{label} FROM {}", request.to, request.database, request.to_repository),
+        "compare rows and checksums of every column, list what was loaded after the snapshot".to_owned(),
     ];
+    plan_with(plan, request, &steps)
+}
+
+/// The size of the database, the steps, and the notes and objections.
+pub(super) fn plan_with(plan: &Plan, request: &Request, steps: &[String]) -> String {
+    let mut lines = vec![format!(
+        "{} tables, {} partitions, {} views, about {} rows and {} (with replicas at the target {}) of {}",
+        plan.tables.len() - plan.views.len(),
+        plan.partitions,
+        plan.views.len(),
+        plan.rows,
+        size(plan.bytes),
+        size(plan.target_bytes),
+        request.database
+    )];
+    lines.extend((1..).zip(steps).map(|(number, step)| format!("  {number}. {step}")));
     lines.extend(plan.notes.iter().map(|note| format!("note: {note}")));
     lines.extend(plan.objections.iter().map(|objection| format!("CANNOT: {objection}")));
     lines.join("\n")

@@ -1,11 +1,15 @@
 //! One of the two clusters: its session, and what it says when it is asked.
 
 use super::compare::{Columns, Fingerprint};
+use super::database::{self, Properties};
 use super::plan::{Partition, Partitions, Place, Side, bytes_of};
 use super::progress::Seen;
 use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::BTreeMap;
+
+/// The MySQL error number for a database that does not exist.
+const UNKNOWN_DATABASE: u16 = 1049;
 
 /// A cluster we talk to.
 #[derive(Debug)]
@@ -30,8 +34,25 @@ impl Cluster {
                 ErrorKind::Denied => "; a migration needs ADMIN and SELECT on the tables",
                 _ => "",
             };
-            Error::new(error.kind(), format!("{role}: {}{hint}", error.message()))
+            Error::new(error.kind(), format!("{role}: {}{hint}", error.message())).numbered(error.number())
         })
+    }
+
+    /// The properties of a database; none if it does not exist.
+    pub(super) async fn properties(&mut self, name: &str) -> Result<Properties> {
+        match self.query(&format!("SHOW CREATE DATABASE `{name}`")).await {
+            Ok(rows) => database::parse(rows.first().map_or("", |row| row.get("Create Database"))),
+            Err(error) if error.number() == UNKNOWN_DATABASE => Ok(Properties::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) async fn cluster_id(&mut self) -> Result<String> {
+        Ok(self.query("SHOW FRONTENDS").await?.first().map(|row| row.get("ClusterId").to_owned()).unwrap_or_default())
+    }
+
+    pub(super) async fn drop_snapshot(&mut self, repository: &str, label: &str) -> Result<()> {
+        self.query(&format!("DROP SNAPSHOT `{label}` ON `{repository}`")).await.map(drop)
     }
 
     /// Everything that a plan needs to know.
@@ -108,7 +129,7 @@ impl Cluster {
     }
 
     /// A backup or restore that runs.
-    async fn busy(&mut self, database: &str) -> Result<Option<String>> {
+    pub(super) async fn busy(&mut self, database: &str) -> Result<Option<String>> {
         for (kind, name) in [("BACKUP", "SnapshotName"), ("RESTORE", "Label")] {
             let rows = self.query(&format!("SHOW {kind} FROM `{database}`")).await?;
             let running = rows.iter().find(|row| !matches!(row.get("State"), "FINISHED" | "CANCELLED"));
@@ -178,5 +199,13 @@ pub(super) fn unless_gone<T: Default>(answer: Result<T>) -> Result<T> {
     match answer {
         Err(error) if !error.kind().is_transient() => Ok(T::default()),
         answer => answer,
+    }
+}
+
+/// An account that may not do all of it is a reason to refuse, like the others that a plan finds.
+pub(super) fn refusal(error: Error) -> Error {
+    match error.kind() {
+        ErrorKind::Denied => Error::invalid(error.message()),
+        _ => error,
     }
 }

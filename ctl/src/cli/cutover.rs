@@ -1,0 +1,38 @@
+//! The options of `bench cutover`.
+
+use super::incremental::table_size;
+use super::{Size, key_value};
+use clap::{Args, value_parser};
+use std::path::PathBuf;
+
+/// `bench cutover`.
+#[derive(Debug, Args)]
+pub(crate) struct CutoverArgs {
+    /// Directory for the two clusters; created and removed by this run. It needs three times --large per backend.
+    #[arg(long)]
+    pub(crate) dir: PathBuf,
+    /// Storage, such as s3://bucket/prefix or an existing file:///directory; a folder is created there and removed.
+    #[arg(long)]
+    pub(crate) location: String,
+    /// A property of the location, key=value. May be repeated.
+    #[arg(long = "property", value_parser = key_value)]
+    pub(crate) properties: Vec<(String, String)>,
+    /// Approximate size of the large database.
+    #[arg(long, default_value = "2GiB", value_parser = table_size)]
+    pub(crate) large: Size,
+    /// Approximate size of the small one.
+    #[arg(long, default_value = "200MiB", value_parser = table_size)]
+    pub(crate) small: Size,
+    /// Tablets of the table, which has one partition.
+    #[arg(long, default_value_t = 8, value_parser = value_parser!(u32).range(1..=1_000))]
+    pub(crate) buckets: u32,
+    /// Backends of each cluster, and replicas of the table.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=5))]
+    pub(crate) backends: u16,
+    /// Cutovers per size, each through a new repository; medians count.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
+    pub(crate) rounds: u32,
+    /// First of a run of 40 consecutive ports.
+    #[arg(long, default_value_t = 21_000, value_parser = value_parser!(u16).range(1..=65_000))]
+    pub(crate) port_base: u16,
+}

@@ -1,0 +1,141 @@
+//! The options of `migrate`.
+
+use super::{Output, key_value};
+use clap::Args;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The longest --interval and --max-pause.
+const MAX_DURATION: Duration = Duration::from_secs(30 * 86_400);
+
+const MIGRATE: &str = "\
+Both clusters need the repository at the same location, under any name; READ ONLY is enough on the target.
+
+Without a mode, the database is copied once: BACKUP, RESTORE, then a comparison of row counts and column checksums, partition
+by partition. What the source took after the snapshot is listed, not copied. Dynamic partitions are switched off on the target
+unless you pass --restore-property reserve_dynamic_partition_enable=true. Progress is kept in DIR/state.json (no passwords):
+the same command resumes, and after the end it only compares again. --restore-property may change until the restore is accepted.
+
+--follow, --cutover and --promote move a database that is taking writes. They keep their state in the two clusters, so any of
+them can be run again, from any machine. Reports go to DIR/report.txt and DIR/report.json, the lag to DIR/status.json.
+
+Exit codes: 0 both sides are equal, --follow was stopped, or --promote opened the standby; 1 failed, not equal, the target was
+changed, or the cutover was rolled back; 2 the checks refuse, nothing was done; 3 a single copy found no difference, but the
+source has changed since, so not everything could be compared.
+
+Examples:
+  cofferctl migrate --from mysql://root@old:9030 --to mysql://root@new:9030 --repository safe --database shop --dry-run
+  COFFER_FROM_PASSWORD=... COFFER_TO_PASSWORD=... cofferctl migrate \\
+      --from mysql://admin@old:9030 --to mysql://admin@new:9030 --repository safe --database shop --tables sales,stock
+  cofferctl migrate --from mysql://old --to mysql://new --repository safe --database shop --accounts --follow --interval 10s
+  cofferctl migrate --from mysql://old --to mysql://new --repository safe --database shop --accounts --cutover --max-pause 30s
+  cofferctl migrate --to mysql://new --database shop --promote";
+
+/// `migrate`.
+#[derive(Debug, Args)]
+#[command(after_help = MIGRATE)]
+pub(crate) struct MigrateArgs {
+    /// The cluster that has the tables: mysql://user[:password]@host:port.
+    #[arg(long, required_unless_present = "promote")]
+    pub(crate) from: Option<String>,
+    /// The cluster that gets them.
+    #[arg(long)]
+    pub(crate) to: String,
+    /// Password at the source, unless --from has one.
+    #[arg(long, env = "COFFER_FROM_PASSWORD", hide_env_values = true, default_value = "")]
+    pub(crate) from_password: String,
+    /// Password at the target, unless --to has one.
+    #[arg(long, env = "COFFER_TO_PASSWORD", hide_env_values = true, default_value = "")]
+    pub(crate) to_password: String,
+    /// Certificate of the source's authority, PEM: ask it over TLS.
+    #[arg(long)]
+    pub(crate) from_ca: Option<PathBuf>,
+    /// Likewise of the target.
+    #[arg(long)]
+    pub(crate) to_ca: Option<PathBuf>,
+    /// Name of the repository at the source.
+    #[arg(long, required_unless_present = "promote")]
+    pub(crate) repository: Option<String>,
+    /// Its name at the target, when that is another.
+    #[arg(long)]
+    pub(crate) to_repository: Option<String>,
+    /// The database.
+    #[arg(long)]
+    pub(crate) database: String,
+    /// Tables, separated by commas; all of the database without it.
+    #[arg(long, value_delimiter = ',', conflicts_with = "mode")]
+    pub(crate) tables: Vec<String>,
+    /// Label of the backup. Without it `migrate_<database>_<seconds>`. With --follow and --cutover, the start of each label.
+    #[arg(long)]
+    pub(crate) label: Option<String>,
+    /// A property of RESTORE, key=value, such as replication_num=2. May be repeated.
+    #[arg(long = "restore-property", value_parser = key_value)]
+    pub(crate) restore_properties: Vec<(String, String)>,
+    /// Directory for state and report. Without it `coffer-migrate-<database>` here.
+    #[arg(long)]
+    pub(crate) dir: Option<PathBuf>,
+    /// Keep the target up to date as a read-only standby, until stopped or until the standby is opened.
+    #[arg(long, group = "mode")]
+    pub(crate) follow: bool,
+    /// Time between the starts of two passes of --follow, such as 30s or 5m.
+    #[arg(long, default_value = "30s", value_parser = duration, requires = "follow")]
+    pub(crate) interval: Duration,
+    /// Catch up, make the source read-only, copy and verify the rest, and open the target for writes.
+    #[arg(long, group = "mode")]
+    pub(crate) cutover: bool,
+    /// The longest time that --cutover may keep the source read-only before it rolls back.
+    #[arg(long, default_value = "60s", value_parser = duration, requires = "cutover")]
+    pub(crate) max_pause: Duration,
+    /// Open the standby for writes because its source is lost, and report the recovery point.
+    #[arg(long, group = "mode", conflicts_with = "accounts")]
+    pub(crate) promote: bool,
+    /// Also copy the source's users, roles and grants. The target's own accounts are kept.
+    #[arg(long)]
+    pub(crate) accounts: bool,
+    /// Only check, and say what would happen.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// What is printed at the end. As JSON, a dry run and one that the checks refuse print the plan.
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    pub(crate) output: Output,
+}
+
+/// A duration with a unit, or a number of seconds.
+fn duration(text: &str) -> Result<Duration, String> {
+    let with_unit =
+        if text.ends_with(|last: char| last.is_ascii_digit()) { format!("{text}s") } else { text.to_owned() };
+    let parsed = with_unit.parse::<jiff::SignedDuration>().ok().and_then(|signed| Duration::try_from(signed).ok());
+    let valid = parsed.filter(|duration| !duration.is_zero() && *duration <= MAX_DURATION);
+    valid.ok_or_else(|| "write a positive duration of at most 720h, such as 500ms, 30s or 5m".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Cli;
+    use clap::Parser;
+
+    #[test]
+    fn durations_take_units() {
+        for (text, millis) in [("30", 30_000), ("1.5", 1_500), ("500ms", 500), ("2m", 120_000)] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(millis)));
+        }
+        for wrong in ["", "0", "-1s", "soon", "1000h"] {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn options_of_another_mode_are_refused() {
+        let parse = |more: &str| {
+            let line = format!("cofferctl migrate --from mysql://a --to mysql://b --repository r --database d {more}");
+            Cli::try_parse_from(line.split_whitespace())
+        };
+        parse("--cutover --max-pause 5").unwrap();
+        for wrong in
+            ["--follow --cutover", "--follow --tables t", "--max-pause 5", "--interval 5", "--promote --accounts"]
+        {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Lists what a database has or uses on the source and a migration does not carry.
+
+use super::database;
+use super::plan::Request;
+use super::side::Cluster;
+use crate::sql::Row;
+use coffer_stdx::Result;
+
+/// Names in one entry of the list.
+const MAX_NAMES: usize = 50;
+
+/// What this migration carries beyond tables, views and database properties.
+pub(super) struct Carried {
+    /// With `--accounts`: those that could not be copied.
+    pub(super) accounts: Option<Vec<String>>,
+    pub(super) labels: bool,
+}
+
+/// One sentence per kind. A cluster that does not answer becomes an entry, so that it cannot fail a finished migration.
+pub(super) async fn list(
+    source: &mut Cluster,
+    target: &mut Cluster,
+    request: &Request,
+    carried: Carried,
+) -> Vec<String> {
+    let accounts = match carried.accounts {
+        Some(not_copied) => Ok(not_copied),
+        None => accounts(source, target).await,
+    };
+    let mut kinds = vec![
+        ("accounts", accounts),
+        ("tables", tables(source, request).await),
+        ("database properties", properties(source, target, &request.database).await),
+        ("backup schedules", schedules(source, &request.database).await),
+        ("repositories", repositories(source, target, request).await),
+        ("the recycle bin", recycle_bin(source, &request.database).await),
+    ];
+    if !carried.labels {
+        kinds.push(("load labels", labels(source, &request.database).await));
+    }
+    let entries = |(kind, found): (&str, Result<Vec<String>>)| {
+        found.unwrap_or_else(|error| vec![format!("{kind} could not be checked: {error}")])
+    };
+    kinds.into_iter().flat_map(entries).collect()
+}
+
+/// The list as a section of a report.
+pub(super) fn lines(entries: &[String]) -> Vec<String> {
+    if entries.is_empty() {
+        return Vec::new();
+    }
+    let entries = entries.iter().map(|entry| format!("  {entry}"));
+    std::iter::once("Left behind:".to_owned()).chain(entries).chain([String::new()]).collect()
+}
+
+fn entry<'a>(what: &str, names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let names: Vec<&str> = names.collect();
+    match names.len() {
+        0 => Vec::new(),
+        1..=MAX_NAMES => vec![format!("{what}: {}", names.join(", "))],
+        count => vec![format!("{what}: {} and {} more", names[..MAX_NAMES].join(", "), count - MAX_NAMES)],
+    }
+}
+
+async fn accounts(source: &mut Cluster, target: &mut Cluster) -> Result<Vec<String>> {
+    let mut entries = Vec::new();
+    for (kind, show, column) in [("users", "SHOW ALL GRANTS", "UserIdentity"), ("roles", "SHOW ROLES", "Name")] {
+        let (here, there) = (source.query(show).await?, target.query(show).await?);
+        // Who holds a role shows in the users' rows.
+        let same =
+            |one: &Row, other: &Row| one.cells().iter().zip(other.cells()).all(|(a, b)| a == b || a.0 == "Users");
+        let missing = here.iter().filter(|row| !there.iter().any(|other| same(row, other)));
+        let what = format!("{kind} that the target lacks or has with other grants (see --accounts)");
+        entries.extend(entry(&what, missing.map(|row| row.get(column))));
+    }
+    Ok(entries)
+}
+
+async fn tables(source: &mut Cluster, request: &Request) -> Result<Vec<String>> {
+    if request.tables.is_empty() {
+        return Ok(Vec::new());
+    }
+    let rows = source.query(&format!("SHOW TABLES FROM `{}`", request.database)).await?;
+    let names = rows.iter().filter_map(|row| row.cells().first()?.1.as_deref());
+    Ok(entry(
+        "tables and views not named in --tables",
+        names.filter(|name| !request.tables.iter().any(|one| one == name)),
+    ))
+}
+
+async fn properties(source: &mut Cluster, target: &mut Cluster, name: &str) -> Result<Vec<String>> {
+    let changes = database::changes(&source.properties(name).await?, &target.properties(name).await?);
+    let differing = changes.iter().filter(|(_, value)| !value.is_empty()).map(|(key, _)| key.as_str());
+    Ok(entry("database properties that differ on the target", differing))
+}
+
+async fn schedules(source: &mut Cluster, database: &str) -> Result<Vec<String>> {
+    let rows = source.query("SHOW BACKUP SCHEDULES").await?;
+    let covering = rows.iter().filter(|row| [database, "*"].contains(&row.get("Database")));
+    Ok(entry("backup schedules (see SHOW CREATE BACKUP SCHEDULE)", covering.map(|row| row.get("Name"))))
+}
+
+async fn repositories(source: &mut Cluster, target: &mut Cluster, request: &Request) -> Result<Vec<String>> {
+    let (here, there) = (source.query("SHOW REPOSITORIES").await?, target.query("SHOW REPOSITORIES").await?);
+    let is_attached = |row: &Row| there.iter().any(|other| other.get("Location") == row.get("Location"));
+    let missing = here.iter().filter(|row| row.get("RepoName") != request.repository && !is_attached(row));
+    Ok(entry("repositories that the target has not attached", missing.map(|row| row.get("RepoName"))))
+}
+
+async fn recycle_bin(source: &mut Cluster, database: &str) -> Result<Vec<String>> {
+    let databases = source.query("SHOW PROC '/dbs'").await?;
+    let id = databases.iter().find(|row| row.get("DbName") == database).map(|row| row.get("DbId"));
+    let rows = source.query("SHOW CATALOG RECYCLE BIN").await?;
+    let dropped = rows.iter().filter(|row| Some(row.get("DbId")) == id);
+    Ok(entry("dropped objects in the source's recycle bin", dropped.map(|row| row.get("Name"))))
+}
+
+async fn labels(source: &mut Cluster, database: &str) -> Result<Vec<String>> {
+    let rows = source.query(&format!("SHOW TRANSACTION FROM `{database}` WHERE status = \"VISIBLE\" LIMIT 1")).await?;
+    let text = "load labels: a load that is retried on the target is loaded again (--cutover carries them)";
+    Ok(rows.iter().map(|_| text.to_owned()).collect())
+}

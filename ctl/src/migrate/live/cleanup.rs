@@ -1,0 +1,62 @@
+//! Removes the snapshots of earlier passes from the repository.
+
+use super::link::Link;
+use super::marks::{MIGRATION, Obstacle};
+use crate::migrate::database::{Properties, STANDBY_SNAPSHOT, get};
+use crate::screen;
+use coffer_stdx::Result;
+
+impl Link {
+    /// Drops obsolete snapshots, and with `prune` also what interrupted jobs left. A failure is only a warning, because
+    /// the next cleanup tries again.
+    pub(super) async fn clean_up(&mut self, prune: bool) {
+        if let Err(error) = self.remove_obsolete(prune).await {
+            screen::complain(&format!("warning: old snapshots stay in the repository for now: {error}"));
+        }
+    }
+
+    async fn remove_obsolete(&mut self, prune: bool) -> Result<()> {
+        let repository = &self.request.repository;
+        let listed = self.source.query(&format!("SHOW SNAPSHOT ON `{repository}`")).await?;
+        // Checked after the listing: a run claims the standby before its backup, so no listed snapshot is a newer run's.
+        let standby = self.target.properties(&self.request.database).await?;
+        let is_taken = matches!(self.claim.obstacle(&standby), Some(Obstacle::Cutover | Obstacle::Superseded));
+        // A restore from a READ ONLY repository holds no lease on its snapshot.
+        if is_taken || self.target.busy(&self.request.database).await?.is_some() {
+            return Ok(());
+        }
+        let mut outcome = Ok(());
+        // Snapshots without an info file are left to PRUNE.
+        for row in listed.iter().filter(|row| !row.get("Status").contains("No info file") && row.get("Hold") != "true")
+        {
+            if is_obsolete(row.get("Snapshot"), &standby, &self.latest) {
+                outcome = outcome.and(self.source.drop_snapshot(repository, row.get("Snapshot")).await);
+            }
+        }
+        if prune {
+            self.source.query(&format!("PRUNE REPOSITORY `{repository}`")).await?;
+        }
+        outcome
+    }
+}
+
+/// The migration keeps the snapshot that the standby holds, and the latest one as the base of the next backup.
+fn is_obsolete(label: &str, standby: &Properties, latest: &str) -> bool {
+    let is_ours = standby.get(MIGRATION).is_some_and(|id| label.rsplit('_').nth(1) == Some(id));
+    is_ours && label != latest && label != get(standby, STANDBY_SNAPSHOT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::migrate::database::of;
+
+    #[test]
+    fn only_superseded_snapshots_of_this_migration_are_obsolete() {
+        let standby = of(&[(MIGRATION, "id"), (STANDBY_SNAPSHOT, "m_id_2")]);
+        let labels = ["m_id_1", "other_start_id_0", "m_id_2", "m_id_3", "m_other_1", "nightly", "m_id_1_copy"];
+        let obsolete: Vec<&str> = labels.into_iter().filter(|label| is_obsolete(label, &standby, "m_id_3")).collect();
+        assert_eq!(obsolete, ["m_id_1", "other_start_id_0"]);
+        assert!(!is_obsolete("m__1", &Properties::new(), ""));
+    }
+}

@@ -1,0 +1,185 @@
+//! The cutover as a state machine. Pure: it is given both databases' properties before each step, and each step's result.
+//!
+//! The source holds the decision. A run moves it from *ready* to *paused*, and then to *committed* or *aborted*, each time
+//! by compare-and-set. The target is opened only after *committed* was read, and a committed source is never made writable.
+//! No reply is trusted: the next step follows from what the clusters show.
+
+use crate::migrate::database::{Properties, STANDBY, get, is_on};
+use crate::migrate::live::marks::{self, BY_CUTOVER, Change, MIGRATION, MOVED_TO, OPENED, Phase, Role};
+use coffer_stdx::{Error, ErrorKind, Result};
+
+/// Failed steps before a run starts to roll back, and again before it gives up on that.
+const MAX_SETBACKS: u32 = 60;
+/// A failed catch-up counts as this many.
+const CATCH_UP_SETBACKS: u32 = 12;
+
+/// What is known before a step.
+#[derive(Debug)]
+pub(super) struct Facts {
+    pub(super) source: Result<Properties>,
+    pub(super) target: Result<Properties>,
+    /// Whether the pause has lasted longer than `--max-pause`.
+    pub(super) overdue: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Take over from earlier runs, or roll back. Either ends a pause.
+    Resume(Change),
+    /// Run passes and verify them while the source takes writes.
+    CatchUp,
+    Pause(Change),
+    /// Wait for open loads, run a pass and verify it.
+    LastPass,
+    Commit(Change),
+    /// On the target.
+    Open(Change),
+    /// On the target: let a follower continue.
+    Release(Change),
+    Wait,
+    Finish(Outcome),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The target was verified and is open.
+    Moved,
+    /// The source is as it was before, and the target is still a standby.
+    RolledBack(String),
+    /// This run cannot finish or undo the cutover.
+    Unfinished(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    Starting,
+    CatchingUp,
+    CaughtUp,
+    Verified,
+}
+
+/// One run. A new one needs nothing from an earlier one.
+#[derive(Debug)]
+pub(super) struct Cutover {
+    run: String,
+    stage: Stage,
+    /// Why the run rolls back.
+    failure: Option<String>,
+    setbacks: u32,
+    /// Why the last step failed, until the run has waited.
+    last_error: Option<String>,
+    released: bool,
+}
+
+impl Cutover {
+    pub(super) fn new(run: String) -> Cutover {
+        Cutover { run, stage: Stage::Starting, failure: None, setbacks: 0, last_error: None, released: false }
+    }
+
+    /// Rolls back, unless the cutover is committed.
+    pub(super) fn fail(&mut self, reason: &str) {
+        if self.failure.is_none() {
+            (self.failure, self.setbacks) = (Some(reason.to_owned()), 0);
+        }
+    }
+
+    pub(super) fn record(&mut self, step: &Step, result: &Result<()>) {
+        let is_final =
+            |error: &Error| matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Invalid | ErrorKind::Denied);
+        match (step, result) {
+            (Step::CatchUp, Ok(())) => self.stage = Stage::CaughtUp,
+            (Step::LastPass, Ok(())) => self.stage = Stage::Verified,
+            (Step::Release(_), _) => self.released = true,
+            (_, Ok(())) => {}
+            (Step::LastPass, Err(error)) => self.fail(error.message()),
+            (Step::CatchUp, Err(error)) if is_final(error) => self.fail(error.message()),
+            (_, Err(error)) => {
+                self.setbacks += if *step == Step::CatchUp { CATCH_UP_SETBACKS } else { 0 };
+                self.last_error = Some(error.message().to_owned());
+            }
+        }
+    }
+
+    pub(super) fn next(&mut self, facts: &Facts) -> Step {
+        if let Some(error) = self.last_error.take() {
+            return self.wait(&error);
+        }
+        let opened = facts.target.as_ref().ok().filter(|target| marks::is_opened(target));
+        let source = match &facts.source {
+            Ok(source) => source,
+            Err(_) if opened.is_some_and(|target| get(target, OPENED) == BY_CUTOVER) => {
+                return Step::Finish(Outcome::Moved);
+            }
+            Err(error) => return self.wait(error.message()),
+        };
+        match marks::phase(source) {
+            (Phase::Committed, _) => self.roll_forward(source, facts),
+            _ if opened.is_some() => unfinished(
+                "the target was opened for writes by something else. The source was left as it is; make sure that it takes no writes",
+            ),
+            (phase, run) if run == self.run => self.advance(phase, source, facts),
+            _ if self.stage > Stage::Starting => unfinished("another run of --cutover has taken over"),
+            _ => Step::Resume(marks::resume(source, Phase::Ready, &self.run)),
+        }
+    }
+
+    /// The source carries this run's mark.
+    fn advance(&mut self, phase: Phase, source: &Properties, facts: &Facts) -> Step {
+        self.stage = self.stage.max(Stage::CatchingUp);
+        if facts.overdue {
+            self.fail("the pause exceeded --max-pause");
+        }
+        match (phase, self.stage) {
+            (Phase::Aborted, _) => self.finish_rollback(facts),
+            _ if self.failure.is_some() => Step::Resume(marks::resume(source, Phase::Aborted, &self.run)),
+            (Phase::Ready, Stage::CatchingUp) => Step::CatchUp,
+            (_, stage) => match &facts.target {
+                Err(error) => self.wait(error.message()),
+                Ok(_) if phase == Phase::Ready => Step::Pause(marks::pause(source, &self.run)),
+                Ok(target) if stage == Stage::Verified => Step::Commit(marks::commit(source, target, &self.run)),
+                Ok(_) => Step::LastPass,
+            },
+        }
+    }
+
+    fn roll_forward(&mut self, source: &Properties, facts: &Facts) -> Step {
+        match &facts.target {
+            Err(error) => self.wait(error.message()),
+            Ok(target) if get(target, MIGRATION) != get(source, MOVED_TO) => {
+                unfinished("the source has been cut over to another target")
+            }
+            Ok(target) if is_on(target, STANDBY) => Step::Open(marks::open(target, BY_CUTOVER)),
+            Ok(_) => Step::Finish(Outcome::Moved),
+        }
+    }
+
+    fn finish_rollback(&self, facts: &Facts) -> Step {
+        match &facts.target {
+            Ok(target) if !self.released && Role::of_owner(target) == Some(Role::Cutover) => {
+                Step::Release(marks::set_owner(target, ""))
+            }
+            _ => {
+                let reason = self.failure.as_deref().unwrap_or("the source was made writable during the pause");
+                Step::Finish(Outcome::RolledBack(reason.to_owned()))
+            }
+        }
+    }
+
+    fn wait(&mut self, error: &str) -> Step {
+        self.setbacks += 1;
+        if self.setbacks >= MAX_SETBACKS {
+            if self.failure.is_some() {
+                return unfinished(&format!("{error}. The source may be read-only; run the same command again"));
+            }
+            self.fail(error);
+        }
+        Step::Wait
+    }
+}
+
+fn unfinished(reason: &str) -> Step {
+    Step::Finish(Outcome::Unfinished(reason.to_owned()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,188 @@
+//! `--cutover`: runs the steps that `machine` decides on.
+
+mod machine;
+mod report;
+mod verify;
+
+use super::link::{Link, alter, inspect};
+use super::marks::{self, Phase};
+use super::pass::wait_until_idle;
+use crate::cli::MigrateArgs;
+use crate::migrate::side::refusal;
+use crate::{interrupt, screen};
+use coffer_stdx::{Error, Result};
+use futures::FutureExt;
+use machine::{Cutover, Facts, Outcome, Step};
+use report::{Report, Verdict, VerifiedPass};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use verify::{Catalog, Verified};
+
+/// Catching up ends when a round takes more than this share of the time of the one before.
+const CONVERGED: f64 = 0.75;
+const MAX_CATCH_UP_ROUNDS: usize = 10;
+/// Time between checks for open loads.
+const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// Time after a failed step.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A change of properties that takes longer counts as failed; the next look shows whether it was made.
+const ALTER_WITHIN: Duration = Duration::from_secs(10);
+
+pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Result<ExitCode> {
+    // A source that an earlier run left read-only comes first, even if the checks would now refuse.
+    let source = link.source.properties(&args.database).await.map_err(refusal)?;
+    if !matches!(marks::phase(&source).0, Phase::Paused | Phase::Committed) {
+        link.prepare().await?;
+    }
+    let (verified, passes) = (Verified::default(), Vec::new());
+    let mut driver =
+        Driver { link, max_pause: args.max_pause, verified, passes, paused_at: None, activity: String::new() };
+    let outcome = driver.drive().await;
+    let Driver { mut link, passes, paused_at, .. } = driver;
+    let pause = paused_at.filter(|_| !matches!(outcome, Outcome::Unfinished(_))).map(|begun| begun.elapsed());
+    let is_moved = outcome == Outcome::Moved;
+    let left_behind = if is_moved { link.left_behind().await } else { Vec::new() };
+    let mut report = Report::new(&outcome, &link.request, &passes);
+    (report.pause_seconds, report.left_behind) = (pause.map(|pause| pause.as_secs_f64()), left_behind);
+    crate::migrate::report::print(args.output, &report, &report.text())?;
+    // The exit code tells which side takes writes, so a report that cannot be saved does not change it.
+    if let Err(error) = save(dir, &report) {
+        screen::complain(&format!("warning: {error}"));
+    }
+    if is_moved {
+        link.clean_up(true).await;
+    }
+    Ok(if is_moved { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Repeating a finished cutover keeps the report that has its figures.
+fn save(dir: &Path, report: &Report<'_>) -> Result<()> {
+    let saved = std::fs::read(dir.join("report.json")).ok();
+    let saved = saved.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok());
+    if report.result == Verdict::AlreadyCutOver
+        && saved.is_some_and(|saved| saved["result"] == serde_json::json!(Verdict::CutOver))
+    {
+        return Ok(());
+    }
+    crate::migrate::report::save(dir, report, &report.text())
+}
+
+struct Driver {
+    link: Link,
+    max_pause: Duration,
+    verified: Verified,
+    passes: Vec<VerifiedPass>,
+    /// When the first statement that may have paused the source was sent.
+    paused_at: Option<Instant>,
+    /// What the pause is waiting for.
+    activity: String,
+}
+
+impl Driver {
+    async fn drive(&mut self) -> Outcome {
+        let mut machine = Cutover::new(self.link.claim.run.clone());
+        let mut stop = std::pin::pin!(interrupt::unless(std::future::pending::<Result<()>>()).fuse());
+        loop {
+            let Link { source, target, request, .. } = &mut self.link;
+            let (source, target) =
+                futures::join!(inspect(source, &request.database), inspect(target, &request.database));
+            let overdue = self.paused_at.is_some_and(|begun| begun.elapsed() > self.max_pause);
+            let step = machine.next(&Facts { source, target, overdue });
+            if let Step::Finish(outcome) = step {
+                return outcome;
+            }
+            let result = tokio::select! {
+                result = self.perform(&step) => result,
+                Err(signal) = &mut stop => {
+                    machine.fail(signal.message());
+                    Err(signal)
+                }
+            };
+            if let Err(error) = &result {
+                screen::complain(&format!("cutover: {error}"));
+            }
+            machine.record(&step, &result);
+        }
+    }
+
+    async fn perform(&mut self, step: &Step) -> Result<()> {
+        if matches!(step, Step::Pause(_)) {
+            screen::complain("making the source read-only");
+            self.paused_at.get_or_insert_with(Instant::now);
+        }
+        let (cluster, change) = match step {
+            Step::Resume(change) | Step::Pause(change) | Step::Commit(change) => (&mut self.link.source, change),
+            Step::Open(change) | Step::Release(change) => (&mut self.link.target, change),
+            Step::CatchUp => return self.catch_up().await,
+            Step::LastPass => return self.last_pass().await,
+            Step::Wait | Step::Finish(_) => {
+                sleep(RETRY_AFTER).await;
+                return Ok(());
+            }
+        };
+        let late = format!("the {} did not answer within {} s", cluster.role, ALTER_WITHIN.as_secs());
+        timeout(ALTER_WITHIN, alter(cluster, &self.link.request.database, change))
+            .await
+            .map_err(|_| Error::timeout(late))?
+    }
+
+    /// Repeats verified passes while they get shorter.
+    async fn catch_up(&mut self) -> Result<()> {
+        self.link.prepare().await?;
+        let mut previous = f64::INFINITY;
+        for round in 0..MAX_CATCH_UP_ROUNDS {
+            let begun = Instant::now();
+            self.verified_pass(false).await?;
+            if round == 0 {
+                self.link.copy_accounts().await?;
+                self.link.clean_up(false).await;
+            }
+            let took = begun.elapsed().as_secs_f64();
+            if took > previous * CONVERGED {
+                break;
+            }
+            previous = took;
+        }
+        wait_until_idle(&mut self.link.source, &self.link.request.database).await
+    }
+
+    async fn last_pass(&mut self) -> Result<()> {
+        let deadline = self.paused_at.unwrap_or_else(Instant::now) + self.max_pause;
+        let work = async {
+            self.drain().await?;
+            "the last pass".clone_into(&mut self.activity);
+            self.verified_pass(true).await
+        };
+        let ended = timeout_at(deadline, work).await;
+        ended.map_err(|_| {
+            Error::timeout(format!(
+                "the pause exceeded --max-pause of {:?} while waiting for {}",
+                self.max_pause, self.activity
+            ))
+        })?
+    }
+
+    /// Waits until every load is visible or aborted.
+    async fn drain(&mut self) -> Result<()> {
+        let name = &self.link.request.database;
+        let show = format!("SHOW TRANSACTION FROM `{name}` WHERE status != \"VISIBLE\" AND status != \"ABORTED\"");
+        "open loads".clone_into(&mut self.activity);
+        while let Some(load) = self.link.source.query(&show).await?.pop() {
+            self.activity = format!("load {}, which is {}", load.get("Label"), load.get("TransactionStatus"));
+            sleep(DRAIN_POLL).await;
+        }
+        Ok(())
+    }
+
+    async fn verified_pass(&mut self, in_pause: bool) -> Result<()> {
+        let source = Catalog::read(&mut self.link.source, &self.link.request.database).await?;
+        let pass = self.link.pass().await?;
+        let verified = self.verified.round(&mut self.link, &source, in_pause).await?;
+        let pass = VerifiedPass { pass, in_pause, verified };
+        screen::complain(&pass.line(self.passes.len() + 1));
+        self.passes.push(pass);
+        Ok(())
+    }
+}

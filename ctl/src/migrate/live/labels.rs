@@ -1,0 +1,39 @@
+//! Sends the standby the labels of exactly those loads that a snapshot contains. They take effect with its restore.
+
+use super::link::Link;
+use super::marks::LABELS;
+use crate::migrate::database::{self, Properties, STANDBY_OWNER, get};
+use coffer_ddl::properties::quoted;
+use coffer_stdx::Result;
+
+/// Loads that are read with one statement.
+const PAGE_ROWS: usize = 50_000;
+/// Labels that are sent with one statement; the target accepts 10,000.
+const BATCH_LABELS: usize = 5_000;
+
+/// Sends the labels that the standby lacks of the backup with this job id, and returns their number.
+pub(super) async fn send(link: &mut Link, standby: &Properties, backup: u64) -> Result<usize> {
+    let name = &link.request.database;
+    let condition = database::clause(&database::of(&[(STANDBY_OWNER, get(standby, STANDBY_OWNER))]));
+    // A source whose metadata was recovered issues earlier ids again.
+    let mut after = get(standby, LABELS).parse().ok().filter(|sent| *sent < backup).unwrap_or(0);
+    let mut sent = 0;
+    loop {
+        let show = format!(
+            "SHOW TRANSACTION FROM `{name}` WHERE VisibleSequence > {after} AND VisibleSequence < {backup} \
+             ORDER BY VisibleSequence LIMIT {PAGE_ROWS}"
+        );
+        let page = link.source.query(&show).await?;
+        for batch in page.chunks(BATCH_LABELS) {
+            let labels: Vec<String> = batch.iter().map(|row| quoted(row.get("Label"))).collect();
+            link.target
+                .query(&format!("ALTER DATABASE `{name}` ADD LOAD LABELS ({}) IF{condition}", labels.join(", ")))
+                .await?;
+        }
+        sent += page.len();
+        match page.last() {
+            Some(last) if page.len() == PAGE_ROWS => after = last.number("VisibleSequence")?,
+            _ => return Ok(sent),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The two clusters of a live migration: the checks before it starts, and the creation of the standby.
+
+use super::marks::{self, Change, Claim, MIGRATION, OPENED, Role, SOURCE};
+use crate::cli::MigrateArgs;
+use crate::migrate::database::{Properties, STANDBY, get, is_on};
+use crate::migrate::left_behind::{self, Carried};
+use crate::migrate::plan::{self, Plan, Request};
+use crate::migrate::report;
+use crate::migrate::side::{Cluster, refusal};
+use crate::screen;
+use coffer_stdx::{Error, Result};
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+/// Leaves room for two ids in a label, which has at most 195 bytes.
+const MAX_LABEL_START_BYTES: usize = 160;
+/// A cluster that takes longer to show a database counts as unreachable.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// MySQL error numbers of a frontend that lacks conditional changes, or that waits for the others to be upgraded.
+const TOO_OLD: [u16; 2] = [1064, 1235];
+
+pub(super) struct Link {
+    pub(super) source: Cluster,
+    pub(super) target: Cluster,
+    pub(super) request: Request,
+    pub(super) claim: Claim,
+    /// The start of every snapshot label.
+    pub(super) label_start: String,
+    /// With `--accounts`: those that the last pass could not copy.
+    pub(super) accounts: Option<Vec<String>>,
+    /// The label of this run's latest snapshot.
+    pub(super) latest: String,
+    is_prepared: bool,
+}
+
+/// The result of the checks.
+pub(super) struct Checked {
+    pub(super) plan: Plan,
+    source_cluster: String,
+    target: Properties,
+}
+
+impl Link {
+    pub(super) fn new(args: &MigrateArgs, request: Request, source: Cluster, target: Cluster, role: Role) -> Link {
+        let mut label_start = args.label.clone().unwrap_or_else(|| format!("migrate_{}", request.database));
+        label_start.truncate(label_start.floor_char_boundary(MAX_LABEL_START_BYTES));
+        let (claim, accounts) = (Claim::new(role, random_id()), args.accounts.then(Vec::new));
+        Link { source, target, request, claim, label_start, accounts, latest: String::new(), is_prepared: false }
+    }
+
+    /// Checks both clusters and prints the plan. Changes nothing.
+    pub(super) async fn plan(&mut self) -> Result<Checked> {
+        let Link { source, target, request, .. } = self;
+        let name = &request.database;
+        let (from, to) =
+            (source.look(name, &request.repository).await?, target.look(name, &request.to_repository).await?);
+        let (here, there) = (source.properties(name).await?, target.properties(name).await?);
+        let mut plan = plan::for_standby(request, &from, &to, is_on(&there, STANDBY));
+        if is_on(&there, STANDBY) && is_followed(&there) && get(&there, SOURCE) != from.cluster_id {
+            plan.objections.push(format!(
+                "the target is the standby of another cluster. To have it replaced, run there: ALTER DATABASE `{name}` SET \
+                 PROPERTIES (\"{SOURCE}\" = \"\")"
+            ));
+        }
+        if self.claim.role == Role::Cutover && is_on(&here, STANDBY) {
+            plan.objections.push("the source is itself a standby; open it first".to_owned());
+        }
+        for cluster in [source, target] {
+            if is_too_old(cluster, name).await? {
+                plan.objections.push(format!(
+                    "the {} does not support standby databases; upgrade all its frontends",
+                    cluster.role
+                ));
+            }
+        }
+        let mut steps = vec![
+            format!("at {}: keep database {name} a standby, which refuses all other writes", request.to),
+            format!("back up at {} and restore at the target, through repository {}", request.from, request.repository),
+        ];
+        steps.push(match self.claim.role {
+            Role::Follower => "repeat that incrementally, and drop the older snapshots".to_owned(),
+            Role::Cutover => "verify, make the source read-only, copy and verify the rest, open the target".to_owned(),
+        });
+        screen::complain(&report::plan_with(&plan, request, &steps));
+        Ok(Checked { plan, source_cluster: from.cluster_id, target: there })
+    }
+
+    /// Runs the checks once, and makes the target a standby of the source unless it is one.
+    pub(super) async fn prepare(&mut self) -> Result<()> {
+        if self.is_prepared {
+            return Ok(());
+        }
+        let Checked { plan, source_cluster, target } = self.plan().await.map_err(refusal)?;
+        if !plan.objections.is_empty() {
+            return Err(Error::invalid(format!("the migration cannot start: {}", plan.objections.join("; "))));
+        }
+        let name = &self.request.database;
+        if !(is_on(&target, STANDBY) && is_followed(&target)) {
+            self.target.query(&format!("CREATE DATABASE IF NOT EXISTS `{name}`")).await?;
+            alter(&mut self.target, name, &marks::adopt(&target, &source_cluster, &random_id())).await?;
+        }
+        if !is_on(&target, STANDBY) && !self.target.query(&format!("SHOW TABLES FROM `{name}`")).await?.is_empty() {
+            let undo = Change::new(&target, &[], &[(STANDBY, ""), (MIGRATION, ""), (SOURCE, "")]);
+            alter(&mut self.target, name, &undo).await?;
+            return Err(Error::invalid(format!(
+                "a table was created in {name} at the target just now; drop it and run this again"
+            )));
+        }
+        self.is_prepared = true;
+        Ok(())
+    }
+
+    pub(super) async fn left_behind(&mut self) -> Vec<String> {
+        let carried = Carried { accounts: self.accounts.clone(), labels: true };
+        left_behind::list(&mut self.source, &mut self.target, &self.request, carried).await
+    }
+}
+
+/// Whether a migration has adopted this standby since it was last opened.
+fn is_followed(target: &Properties) -> bool {
+    target.contains_key(MIGRATION) && target.contains_key(SOURCE) && !target.contains_key(OPENED)
+}
+
+/// An older release would store `read_only` without enforcing it. The probe is a conditional change of no property.
+async fn is_too_old(cluster: &mut Cluster, database: &str) -> Result<bool> {
+    match alter(cluster, database, &Change::new(&Properties::new(), &[], &[])).await {
+        Err(error) if error.number() == 0 => Err(error),
+        answer => Ok(answer.is_err_and(|error| TOO_OLD.contains(&error.number()))),
+    }
+}
+
+pub(super) async fn alter(cluster: &mut Cluster, database: &str, change: &Change) -> Result<()> {
+    cluster.query(&change.statement(database)).await.map(drop)
+}
+
+/// A database's properties, within a time limit.
+pub(super) async fn inspect(cluster: &mut Cluster, database: &str) -> Result<Properties> {
+    let late = format!("the {} did not answer within {} s", cluster.role, ANSWER_WITHIN.as_secs());
+    tokio::time::timeout(ANSWER_WITHIN, cluster.properties(database)).await.map_err(|_| Error::timeout(late))?
+}
+
+/// 16 hexadecimal digits.
+pub(super) fn random_id() -> String {
+    format!("{:016x}", RandomState::new().hash_one(std::process::id()))
+}

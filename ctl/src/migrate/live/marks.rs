@@ -1,0 +1,211 @@
+//! The database properties in which a migration keeps its state, and the conditional changes to them. Pure.
+
+use crate::migrate::database::{self, Properties, READ_ONLY, STANDBY, STANDBY_OWNER, get, is_on, of};
+
+/// On the target: the migration's id, which is part of the label of each of its snapshots.
+pub(super) const MIGRATION: &str = "cofferctl.migration";
+/// On the target: the source's cluster id.
+pub(super) const SOURCE: &str = "cofferctl.source";
+/// On the target: the source's labels below this position have been sent.
+pub(super) const LABELS: &str = "cofferctl.labels";
+/// On the target: what opened it, [`BY_CUTOVER`] or [`BY_PROMOTION`].
+pub(super) const OPENED: &str = "cofferctl.opened";
+pub(super) const BY_CUTOVER: &str = "cutover";
+pub(super) const BY_PROMOTION: &str = "promotion";
+/// On the source: the phase of the latest cutover, and the id of its run.
+pub(super) const CUTOVER: &str = "cofferctl.cutover";
+/// On the source, during a pause: it was read-only before, and stays so after a rollback.
+const WAS_READ_ONLY: &str = "cofferctl.was_read_only";
+/// On the source: the migration that its cutover was committed to.
+pub(super) const MOVED_TO: &str = "cofferctl.moved_to";
+
+/// A compare-and-set of database properties. An empty value stands for a property that is not set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Change {
+    pub(super) expected: Properties,
+    pub(super) set: Properties,
+}
+
+impl Change {
+    /// Sets properties if those in `keys` still have the values in `seen`.
+    pub(super) fn new(seen: &Properties, keys: &[&str], set: &[(&str, &str)]) -> Change {
+        Change {
+            expected: keys.iter().map(|key| ((*key).to_owned(), get(seen, key).to_owned())).collect(),
+            set: of(set),
+        }
+    }
+
+    pub(super) fn statement(&self, name: &str) -> String {
+        format!("ALTER DATABASE `{name}` SET{} IF{}", database::clause(&self.set), database::clause(&self.expected))
+    }
+}
+
+/// How far the latest cutover got on the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// A run is catching up.
+    Ready,
+    /// The run has made the source read-only.
+    Paused,
+    /// The target is verified and will be opened. There is no way back.
+    Committed,
+    /// The run rolled back, or there was none.
+    Aborted,
+}
+
+impl Phase {
+    fn word(self) -> &'static str {
+        match self {
+            Phase::Ready => "ready",
+            Phase::Paused => "paused",
+            Phase::Committed => "committed",
+            Phase::Aborted => "aborted",
+        }
+    }
+
+    /// The value of [`CUTOVER`]. None is written twice, so a delayed change never finds its expected value again.
+    pub(super) fn mark(self, run: &str) -> String {
+        format!("{} {run}", self.word())
+    }
+}
+
+/// The source's phase, and the run that set it. Making the source writable by hand aborts a cutover.
+pub(super) fn phase(source: &Properties) -> (Phase, &str) {
+    let (word, run) = get(source, CUTOVER).split_once(' ').unwrap_or_default();
+    let phase = [Phase::Ready, Phase::Paused, Phase::Committed].into_iter().find(|phase| phase.word() == word);
+    (phase.filter(|phase| *phase == Phase::Ready || is_on(source, READ_ONLY)).unwrap_or(Phase::Aborted), run)
+}
+
+/// Ends a pause if there is one, and fences off the statements of earlier runs. `to` is `Ready` or `Aborted`.
+pub(super) fn resume(source: &Properties, to: Phase, run: &str) -> Change {
+    let mut change =
+        Change::new(source, &[CUTOVER, READ_ONLY], &[(CUTOVER, &to.mark(run)), (WAS_READ_ONLY, ""), (MOVED_TO, "")]);
+    if phase(source).0 == Phase::Paused && !is_on(source, WAS_READ_ONLY) {
+        change.set.insert(READ_ONLY.to_owned(), String::new());
+    }
+    change
+}
+
+pub(super) fn pause(source: &Properties, run: &str) -> Change {
+    let was = if is_on(source, READ_ONLY) { "true" } else { "" };
+    let set = [(CUTOVER, &*Phase::Paused.mark(run)), (READ_ONLY, "true"), (WAS_READ_ONLY, was)];
+    Change::new(source, &[CUTOVER, READ_ONLY], &set)
+}
+
+pub(super) fn commit(source: &Properties, target: &Properties, run: &str) -> Change {
+    let set = [(CUTOVER, &*Phase::Committed.mark(run)), (MOVED_TO, get(target, MIGRATION)), (WAS_READ_ONLY, "")];
+    Change::new(source, &[CUTOVER, READ_ONLY], &set)
+}
+
+/// Makes a database the standby of a cluster. It may have been the source or the target of an earlier migration.
+pub(super) fn adopt(target: &Properties, source_cluster: &str, migration: &str) -> Change {
+    let mut set = vec![(STANDBY, "true"), (MIGRATION, migration), (SOURCE, source_cluster)];
+    set.extend([READ_ONLY, STANDBY_OWNER, LABELS, OPENED, CUTOVER, WAS_READ_ONLY, MOVED_TO].map(|key| (key, "")));
+    Change::new(target, &[STANDBY, MIGRATION, OPENED], &set)
+}
+
+pub(super) fn open(target: &Properties, by: &str) -> Change {
+    let set = [(STANDBY, ""), (STANDBY_OWNER, ""), (LABELS, ""), (OPENED, by)];
+    Change::new(target, &[STANDBY, MIGRATION, STANDBY_OWNER], &set)
+}
+
+/// Whether the target was a standby and now takes writes.
+pub(super) fn is_opened(target: &Properties) -> bool {
+    target.contains_key(MIGRATION) && !is_on(target, STANDBY)
+}
+
+/// Sets the only owner whose restores the standby accepts; empty for none.
+pub(super) fn set_owner(target: &Properties, owner: &str) -> Change {
+    Change::new(target, &[STANDBY, MIGRATION, STANDBY_OWNER], &[(STANDBY_OWNER, owner)])
+}
+
+/// What a run wants the standby for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Follower,
+    /// Also a promotion. Followers wait for it.
+    Cutover,
+}
+
+impl Role {
+    /// The role of the standby's owner.
+    pub(super) fn of_owner(target: &Properties) -> Option<Role> {
+        let word = get(target, STANDBY_OWNER).split(' ').next()?;
+        [Role::Follower, Role::Cutover].into_iter().find(|role| role.word() == word)
+    }
+
+    fn word(self) -> &'static str {
+        match self {
+            Role::Follower => "follower",
+            Role::Cutover => "cutover",
+        }
+    }
+}
+
+/// A run's claim on the standby. Each pass takes a new owner name, which fences off the restores of all earlier passes.
+#[derive(Debug)]
+pub(super) struct Claim {
+    pub(super) role: Role,
+    pub(super) run: String,
+    passes: u64,
+    /// Whether the run has owned the standby. From then on it yields to a newer run instead of taking the standby back.
+    pub(super) held: bool,
+}
+
+/// Why a run may not start a pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Opened,
+    /// A follower waits for a cutover.
+    Cutover,
+    Superseded,
+}
+
+impl Claim {
+    pub(super) fn new(role: Role, run: String) -> Claim {
+        Claim { role, run, passes: 0, held: false }
+    }
+
+    pub(super) fn obstacle(&self, target: &Properties) -> Option<Obstacle> {
+        let is_mine = get(target, STANDBY_OWNER).split(' ').nth(1) == Some(&self.run);
+        match Role::of_owner(target) {
+            _ if !is_on(target, STANDBY) => Some(Obstacle::Opened),
+            Some(Role::Cutover) if self.role == Role::Follower => Some(Obstacle::Cutover),
+            Some(role) if role == self.role && self.held && !is_mine => Some(Obstacle::Superseded),
+            Some(_) | None => None,
+        }
+    }
+
+    /// The owner name for the next pass.
+    pub(super) fn next_owner(&mut self) -> String {
+        self.passes += 1;
+        format!("{} {} {}", self.role.word(), self.run, self.passes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn followers_yield_to_cutovers_and_to_newer_followers() {
+        let owned_by = |owner: &str| of(&[(STANDBY, "true"), (STANDBY_OWNER, owner)]);
+        let mut follower = Claim::new(Role::Follower, "a".to_owned());
+        let mut cutover = Claim::new(Role::Cutover, "b".to_owned());
+        let (followed, cutting) = (owned_by(&follower.next_owner()), owned_by(&cutover.next_owner()));
+        assert_eq!(follower.obstacle(&owned_by("follower dead 7")), None);
+        assert_eq!(cutover.obstacle(&owned_by("cutover dead 7")), None);
+        (follower.held, cutover.held) = (true, true);
+        assert_eq!(follower.obstacle(&owned_by("follower newer 1")), Some(Obstacle::Superseded));
+        assert_eq!(cutover.obstacle(&owned_by("cutover newer 1")), Some(Obstacle::Superseded));
+        assert_eq!((follower.obstacle(&followed), follower.obstacle(&owned_by(""))), (None, None));
+        assert_eq!((follower.obstacle(&cutting), cutover.obstacle(&followed)), (Some(Obstacle::Cutover), None));
+        assert_eq!(follower.obstacle(&Properties::new()), Some(Obstacle::Opened));
+    }
+
+    #[test]
+    fn no_mark_travels() {
+        let marks = [MIGRATION, SOURCE, LABELS, OPENED, CUTOVER, WAS_READ_ONLY, MOVED_TO];
+        assert!(!marks.into_iter().any(database::is_portable));
+    }
+}

@@ -1,0 +1,48 @@
+//! Migration of a database that is taking writes: `--follow`, `--cutover` and `--promote`.
+//!
+//! There is no state file. Every deciding fact is a property of one of the two databases (`marks`), and every change is
+//! conditional on the values that were read, so a statement from a killed or superseded run is refused.
+
+mod cleanup;
+mod cutover;
+mod follow;
+mod labels;
+mod link;
+mod marks;
+mod pass;
+pub(super) mod promote;
+mod recovery_point;
+
+use super::plan::Request;
+use super::report;
+use super::side::{Cluster, refusal};
+use crate::cli::{MigrateArgs, Output};
+use crate::screen;
+use coffer_stdx::Result;
+use link::Link;
+use marks::Role;
+use std::path::Path;
+use std::process::ExitCode;
+
+/// Runs `--follow` or `--cutover`.
+pub(super) async fn run(
+    args: &MigrateArgs,
+    request: Request,
+    source: Cluster,
+    target: Cluster,
+    dir: &Path,
+) -> Result<ExitCode> {
+    let role = if args.cutover { Role::Cutover } else { Role::Follower };
+    let mut link = Link::new(args, request, source, target, role);
+    if args.dry_run {
+        let plan = link.plan().await.map_err(refusal)?.plan;
+        if args.output == Output::Json {
+            screen::line(&format!("{:#}", report::plan_json(&plan, &link.request, &link.label_start)));
+        }
+        return Ok(if plan.objections.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(2) });
+    }
+    match role {
+        Role::Cutover => cutover::run(args, link, dir).await,
+        Role::Follower => follow::run(args, link, dir).await,
+    }
+}

@@ -1,0 +1,138 @@
+//! One pass: an incremental backup of the source, and a restore that makes the standby equal to it.
+
+use super::labels;
+use super::link::{Link, alter, random_id};
+use super::marks::{self, Change, LABELS, MIGRATION, Obstacle};
+use crate::migrate::accounts;
+use crate::migrate::database::{self, Properties, STANDBY_OWNER, get};
+use crate::migrate::plan::size;
+use crate::migrate::progress::Moved;
+use crate::migrate::side::Cluster;
+use crate::screen;
+use crate::sql::Row;
+use crate::tour::job;
+use coffer_stdx::{Error, Result};
+use serde::Serialize;
+use std::time::{Duration, Instant};
+
+/// Time between checks for the end of another job.
+const IDLE_POLL: Duration = Duration::from_millis(100);
+
+/// What a pass did.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct Pass {
+    pub(super) snapshot: String,
+    pub(super) seconds: f64,
+    /// The size of the snapshot.
+    pub(super) bytes: u64,
+    pub(super) uploaded_bytes: u64,
+    pub(super) downloaded_bytes: u64,
+    /// Load labels that were sent.
+    pub(super) labels: usize,
+    /// The warnings of both jobs.
+    pub(super) warnings: Vec<String>,
+}
+
+impl std::fmt::Display for Pass {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (up, down, all) = (size(self.uploaded_bytes), size(self.downloaded_bytes), size(self.bytes));
+        write!(f, "{:.1} s, {up} uploaded and {down} downloaded of {all}, {} load labels", self.seconds, self.labels)
+    }
+}
+
+impl Link {
+    pub(super) async fn pass(&mut self) -> Result<Pass> {
+        let begun = Instant::now();
+        let name = self.request.database.clone();
+        let standby = self.claim_standby().await?;
+        wait_until_idle(&mut self.target, &name).await?;
+        wait_until_idle(&mut self.source, &name).await?;
+        self.latest = self.new_label(&standby);
+        let backup = self.back_up().await?;
+        let position = backup.number("JobId")?;
+        let labels = labels::send(self, &standby, position).await?;
+        let restore = self.restore(get(&standby, STANDBY_OWNER)).await?;
+        let mut change = Change::new(&standby, &[STANDBY_OWNER], &[(LABELS, &position.to_string())]);
+        change.set.extend(database::changes(&self.source.properties(&name).await?, &standby));
+        alter(&mut self.target, &name, &change).await?;
+        let warnings = [&backup, &restore].map(|row| Moved::of(row).warnings);
+        Ok(Pass {
+            snapshot: self.latest.clone(),
+            seconds: begun.elapsed().as_secs_f64(),
+            bytes: backup.number("BytesTotal")?,
+            uploaded_bytes: backup.number("NewBytes")?,
+            downloaded_bytes: restore.number("DownloadedBytes")?,
+            labels,
+            warnings: warnings.into_iter().filter(|text| !text.is_empty()).collect(),
+        })
+    }
+
+    /// With `--accounts`, brings the target's copies up to date.
+    pub(super) async fn copy_accounts(&mut self) -> Result<()> {
+        if self.accounts.is_some() {
+            let standby = self.target.properties(&self.request.database).await?;
+            let label = self.new_label(&standby);
+            self.accounts = Some(accounts::copy(&mut self.source, &mut self.target, &self.request, &label).await?);
+        }
+        Ok(())
+    }
+
+    /// Becomes the standby's owner, and returns its properties.
+    async fn claim_standby(&mut self) -> Result<Properties> {
+        let name = &self.request.database;
+        let mut standby = self.target.properties(name).await?;
+        if let Some(obstacle) = self.claim.obstacle(&standby) {
+            return Err(Error::cancelled(match obstacle {
+                Obstacle::Opened => "the target is no longer a standby",
+                Obstacle::Cutover | Obstacle::Superseded => {
+                    "another run of cofferctl migrate has taken over the standby"
+                }
+            }));
+        }
+        let change = marks::set_owner(&standby, &self.claim.next_owner());
+        alter(&mut self.target, name, &change).await?;
+        self.claim.held = true;
+        standby.extend(change.set);
+        Ok(standby)
+    }
+
+    fn new_label(&self, standby: &Properties) -> String {
+        format!("{}_{}_{}", self.label_start, get(standby, MIGRATION), random_id())
+    }
+
+    async fn back_up(&mut self) -> Result<Row> {
+        let (name, label, repository) = (&self.request.database, &self.latest, &self.request.repository);
+        let backup =
+            format!("BACKUP SNAPSHOT `{name}`.`{label}` TO `{repository}` PROPERTIES (\"type\" = \"incremental\")");
+        self.source.query(&backup).await?;
+        let show = format!("SHOW BACKUP FROM `{name}` WHERE SnapshotName = \"{label}\"");
+        Ok(job::follow(&mut self.source.session, &show, "backup").await?.row)
+    }
+
+    async fn restore(&mut self, owner: &str) -> Result<Row> {
+        let (name, label, repository) = (&self.request.database, &self.latest, &self.request.to_repository);
+        let switches = ["mirror", "purge_replaced", "reserve_colocate", "reserve_dynamic_partition_enable"];
+        let mut properties = database::of(&switches.map(|key| (key, "true")));
+        properties.extend(
+            self.request.restore_properties.iter().map(|(key, value)| (key.to_ascii_lowercase(), value.clone())),
+        );
+        properties.insert(STANDBY_OWNER.to_owned(), owner.to_owned());
+        let restore =
+            format!("RESTORE SNAPSHOT `{name}`.`{label}` FROM `{repository}`{}", database::clause(&properties));
+        self.target.query(&restore).await?;
+        let show = format!("SHOW RESTORE FROM `{name}` WHERE LABEL = \"{label}\"");
+        Ok(job::follow(&mut self.target.session, &show, "restore").await?.row)
+    }
+}
+
+/// A database runs one job at a time. The job may be a scheduled backup, or one that an earlier run left.
+pub(super) async fn wait_until_idle(cluster: &mut Cluster, database: &str) -> Result<()> {
+    let mut told = false;
+    while let Some(job) = cluster.busy(database).await? {
+        if !std::mem::replace(&mut told, true) {
+            screen::complain(&format!("waiting for {job} at the {}", cluster.role));
+        }
+        tokio::time::sleep(IDLE_POLL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! `--promote`: opens a standby whose source is lost, and reports its recovery point.
+
+use super::link::{alter, inspect, random_id};
+use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, Phase, Role};
+use super::pass::wait_until_idle;
+use super::recovery_point::RecoveryPoint;
+use crate::cli::MigrateArgs;
+use crate::migrate::database::{Properties, READ_ONLY, STANDBY, is_on};
+use crate::migrate::report;
+use crate::migrate::side::{Cluster, refusal};
+use crate::screen;
+use coffer_stdx::{Error, ErrorKind, Result};
+use jiff::Timestamp;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// A running restore gets this long to improve the recovery point. Its repository may have been lost with the source.
+const RESTORE_GRACE: Duration = Duration::from_secs(30);
+
+pub(in crate::migrate) async fn run(
+    args: &MigrateArgs,
+    source: Option<Cluster>,
+    mut target: Cluster,
+    dir: &Path,
+) -> Result<ExitCode> {
+    let name = &args.database;
+    let standby = target.properties(name).await.map_err(refusal)?;
+    let is_standby = is_on(&standby, STANDBY);
+    if !is_standby && !marks::is_opened(&standby) {
+        return Err(Error::invalid(format!("cannot promote {name}: the target has no standby of that name")));
+    }
+    let mut point = recovery_point(&standby, name)?;
+    if is_standby {
+        if let Some(mut source) = source {
+            check_source(&mut source, name, args.dry_run).await?;
+        }
+        if !args.dry_run {
+            open(&mut target, name, &standby).await?;
+            point = recovery_point(&target.properties(name).await?, name)?;
+        }
+    }
+    let (result, headline) = match (is_standby, args.dry_run) {
+        (true, true) => ("possible", "would be opened for writes"),
+        (true, false) => ("promoted", "is open for writes"),
+        (false, _) => ("already_open", "was already open for writes"),
+    };
+    let text = format!(
+        "Database {name} {headline} on the target.\nRecovery point: {} ({} s ago), snapshot {}.\nLater loads are missing; \
+         sending them again with their labels is safe. Keep clients away from the old source if it returns.",
+        point.time, point.lag_seconds, point.snapshot
+    );
+    let json = serde_json::json!({ "result": result, "database": name, "recovery_point": point });
+    report::print(args.output, &json, &text)?;
+    if is_standby && !args.dry_run {
+        report::save(dir, &json, &text)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
+    RecoveryPoint::of(standby, Timestamp::now()).ok_or_else(|| {
+        Error::invalid(format!("cannot promote {name}: no pass has finished; restore it from a backup instead"))
+    })
+}
+
+/// A source that answers must be read-only, and must stay so if a cutover has paused it.
+async fn check_source(source: &mut Cluster, name: &str, dry_run: bool) -> Result<()> {
+    let properties = match inspect(source, name).await {
+        Ok(properties) => properties,
+        Err(error) if error.kind() == ErrorKind::Denied => return Err(refusal(error)),
+        Err(error) => {
+            screen::complain(&format!("the source counts as lost: {error}"));
+            return Ok(());
+        }
+    };
+    if !is_on(&properties, READ_ONLY) {
+        return Err(Error::invalid(format!(
+            "cannot promote {name}: the source answers and is not read-only. Use --cutover, which loses nothing; or omit \
+             --from if the source is beyond repair"
+        )));
+    }
+    if marks::phase(&properties).0 == Phase::Paused && !dry_run {
+        let keep_read_only = Change::new(&properties, &[CUTOVER], &[(CUTOVER, &Phase::Aborted.mark(&random_id()))]);
+        alter(source, name, &keep_read_only).await?;
+    }
+    Ok(())
+}
+
+async fn open(target: &mut Cluster, name: &str, standby: &Properties) -> Result<()> {
+    // Unconditional on the owner, which a follower changes with every pass.
+    let mut claim = marks::set_owner(standby, &Claim::new(Role::Cutover, random_id()).next_owner());
+    claim.expected.retain(|key, _| !claim.set.contains_key(key));
+    alter(target, name, &claim).await?;
+    if tokio::time::timeout(RESTORE_GRACE, wait_until_idle(target, name)).await.is_err() {
+        // If the restore has just ended there is nothing to cancel. If it still runs, the next statement fails.
+        let _ = target.query(&format!("CANCEL RESTORE FROM `{name}`")).await;
+    }
+    let standby = target.properties(name).await?;
+    alter(target, name, &marks::open(&standby, BY_PROMOTION)).await
+}

@@ -1,0 +1,278 @@
+//! A single copy of a database: BACKUP, RESTORE and a comparison.
+//!
+//! Each statement is noted in DIR/state.json before it is sent, so the same command resumes a run that died anywhere.
+
+use super::left_behind::{self, Carried};
+use super::plan::{self, Request};
+use super::progress::{self, Before, Moved, Next, Seen, State, Step};
+use super::report::{self, Report, Verdict};
+use super::side::{Cluster, refusal, unless_gone};
+use super::{accounts, check, database, properties, snapshot};
+use crate::cli::{MigrateArgs, Output};
+use crate::screen;
+use crate::tour::{job, properties_clause, seconds_now};
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result, fsx};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// The exit code of a migration that is done, while its source went on.
+const SOURCE_WENT_ON: u8 = 3;
+/// Leaves room for a suffix in a label, which has at most 195 bytes.
+const MAX_LABEL_START_BYTES: usize = 185;
+
+/// Run it, or go on with it.
+pub(super) async fn run(
+    args: &MigrateArgs,
+    request: Request,
+    source: Cluster,
+    target: Cluster,
+    dir: &Path,
+) -> Result<ExitCode> {
+    let path = dir.join("state.json");
+    let mut run = Run { source, target, path };
+    let state = State::load(&run.path)?;
+    if let Some(state) = &state {
+        state.must_be(&request, args.label.as_deref(), &run.path)?;
+        screen::complain(&format!("going on with {} in {}", state.label, dir.display()));
+    }
+    let mut state = match state {
+        Some(state) => state,
+        None => {
+            let label = args.label.clone().unwrap_or_else(|| default_label(&args.database));
+            let plan = run.plan(&request, &label).await.map_err(refusal)?;
+            let refused = !plan.objections.is_empty();
+            if refused || args.dry_run {
+                if matches!(args.output, Output::Json) {
+                    screen::line(&format!("{:#}", report::plan_json(&plan, &request, &label)));
+                }
+                return Ok(if refused { ExitCode::from(2) } else { ExitCode::SUCCESS });
+            }
+            fsx::create_dir(dir)?;
+            let state = State::new(request, label, &plan);
+            state.save(&run.path)?;
+            state
+        }
+    };
+    if args.dry_run {
+        return Err(Error::invalid(format!("{} is on its way already; --dry-run is for before", state.label)));
+    }
+    if state.request.restore_properties != args.restore_properties {
+        run.change_properties(&mut state, &args.restore_properties).await?;
+    }
+    run.advance(&mut state).await?;
+    let compared = check::all(&mut run.source, &mut run.target, &state).await?;
+    let none = Moved::default();
+    let mut report = Report::new(&state, &none, &compared);
+    report.left_behind = run.finish(&state, args.accounts).await?;
+    report::save(dir, &report, &report.text())?;
+    report::print(args.output, &report, &report.text())?;
+    Ok(match report.result {
+        Verdict::Equal => ExitCode::SUCCESS,
+        Verdict::Different | Verdict::TargetChanged => ExitCode::FAILURE,
+        Verdict::EqualButSourceWentOn | Verdict::NotCompared => ExitCode::from(SOURCE_WENT_ON),
+    })
+}
+
+/// A long non-ASCII database name is shortened, because a label has at most 195 bytes.
+fn default_label(database: &str) -> String {
+    const MAX_DATABASE_BYTES: usize = 160;
+    format!("migrate_{}_{}", &database[..database.floor_char_boundary(MAX_DATABASE_BYTES)], seconds_now())
+}
+
+struct Run {
+    source: Cluster,
+    target: Cluster,
+    path: PathBuf,
+}
+
+impl Run {
+    /// Look at both sides and say what will happen, or why it cannot.
+    async fn plan(&mut self, request: &Request, label: &str) -> Result<plan::Plan> {
+        let database = &request.database;
+        let mut from = self.source.look(database, &request.repository).await?;
+        let to = self.target.look(database, &request.to_repository).await?;
+        let first = plan::plan(request, &from, &to);
+        let read = first.tables.iter().filter(|name| !first.views.contains_key(*name)).cloned();
+        from.unreadable = self.source.unreadable(database, &read.collect::<Vec<_>>()).await;
+        if from.place.as_ref().is_some_and(|place| matches!(place.error.as_str(), "" | "NULL")) {
+            from.label_taken = self.source.snapshot(&request.repository, label).await?.is_some();
+        }
+        let plan = plan::plan(request, &from, &to);
+        screen::complain(&report::plan(&plan, request, label));
+        Ok(plan)
+    }
+
+    /// A restore that was refused or failed may be tried otherwise, with the same backup.
+    async fn change_properties(&mut self, state: &mut State, given: &[(String, String)]) -> Result<()> {
+        let objections = properties::objections(given);
+        if !objections.is_empty() {
+            return Err(Error::invalid(objections.join("; ")));
+        }
+        let seen = match state.step {
+            Step::Restoring => self.target.seen(&show_restore(state)).await?,
+            _ => Seen::Nothing,
+        };
+        state.restore_with(given, seen)?;
+        state.save(&self.path)
+    }
+
+    fn note(&self, state: &mut State, step: Step) -> Result<()> {
+        state.step = step;
+        state.save(&self.path).context(|| "note how far the migration got".to_owned())
+    }
+
+    /// From where the state is to the end of the restore.
+    async fn advance(&mut self, state: &mut State) -> Result<()> {
+        if state.step == Step::BackingUp {
+            self.back_up(state).await?;
+            self.note(state, Step::BackedUp)?;
+        }
+        if state.step == Step::BackedUp {
+            // From here on tables at the target can be ours; before it they cannot.
+            self.nothing_in_the_way(state).await?;
+            self.note(state, Step::Restoring)?;
+        }
+        if state.step == Step::Restoring {
+            self.restore(state).await?;
+            self.add_properties(&state.request.database).await?;
+            self.note(state, Step::Restored)?;
+        }
+        if state.snapshot.is_empty() {
+            self.mark(state).await?;
+            self.note(state, Step::Restored)?;
+        }
+        Ok(())
+    }
+
+    async fn back_up(&mut self, state: &mut State) -> Result<()> {
+        let (database, label) = (state.request.database.clone(), state.label.clone());
+        let repository = state.request.repository.clone();
+        let show = format!("SHOW BACKUP FROM `{database}` WHERE SnapshotName = \"{label}\"");
+        let seen = self.source.seen(&show).await?;
+        let snapshot = self.source.snapshot(&repository, &label).await?;
+        let next = progress::next_of_backup(seen, snapshot.is_some());
+        if next == Next::Send {
+            for table in state.stored() {
+                let columns = self.source.columns(&database, &table).await?;
+                let partitions = self.source.partitions(&database, &table).await?;
+                state.before.insert(table, Before { columns, partitions });
+            }
+            self.note(state, Step::BackingUp)?;
+            let tables: Vec<String> = state.tables.iter().map(|table| format!("`{table}`")).collect();
+            let on = tables.join(", ");
+            self.source.query(&format!("BACKUP SNAPSHOT `{database}`.`{label}` TO `{repository}` ON ({on})")).await?;
+        }
+        if next != Next::GoOn || seen == Seen::Finished {
+            let ended = job::follow_aloud(&mut self.source.session, &show, "backup").await?;
+            state.backup = Some(Moved::of(&ended.row));
+        }
+        let timestamp = self.source.snapshot(&repository, &label).await?;
+        state.timestamp =
+            Some(timestamp.ok_or_else(|| Error::not_found(format!("no snapshot {label} after its backup")))?);
+        Ok(())
+    }
+
+    /// Tables that came to the target since the plan was made.
+    async fn nothing_in_the_way(&mut self, state: &State) -> Result<()> {
+        let there = self.there(state).await?;
+        if there.is_empty() {
+            return Ok(());
+        }
+        let names = there.join(", ");
+        Err(Error::conflict(format!(
+            "tables of these names came to the target meanwhile: {names}; drop or rename them, then run this again"
+        )))
+    }
+
+    /// Those of our tables that are at the target.
+    async fn there(&mut self, state: &State) -> Result<Vec<String>> {
+        let database = &state.request.database;
+        self.target.query(&format!("CREATE DATABASE IF NOT EXISTS `{database}`")).await?;
+        let tables = self.target.query(&format!("SHOW TABLES FROM `{database}`")).await?;
+        let names = tables.iter().filter_map(|row| row.cells().first().and_then(|(_, name)| name.clone()));
+        Ok(names.filter(|name| state.tables.contains(name)).collect())
+    }
+
+    async fn restore(&mut self, state: &mut State) -> Result<()> {
+        let label = &state.label;
+        let there = self.there(state).await?;
+        let show = show_restore(state);
+        match progress::next_of_restore(self.target.seen(&show).await?, !there.is_empty()) {
+            Next::Send => self.send_restore(state).await?,
+            Next::Follow | Next::GoOn => {}
+            Next::Refuse => {
+                return Err(Error::conflict(format!(
+                    "the target has tables {} and knows no restore {label}: drop them, then run this again",
+                    there.join(", ")
+                )));
+            }
+        }
+        let ended = job::follow_aloud(&mut self.target.session, &show, "restore").await?;
+        state.restore = Some(Moved::of(&ended.row));
+        Ok(())
+    }
+
+    /// Gives the target's database the properties that it lacks. Those that it has keep their values.
+    async fn add_properties(&mut self, name: &str) -> Result<()> {
+        let (mut missing, target) = (self.source.properties(name).await?, self.target.properties(name).await?);
+        missing.retain(|key, _| database::is_portable(key) && !target.contains_key(key));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        self.target.query(&format!("ALTER DATABASE `{name}` SET{}", database::clause(&missing))).await.map(drop)
+    }
+
+    /// Copies the accounts if asked to, and lists what stays on the source.
+    async fn finish(&mut self, state: &State, with_accounts: bool) -> Result<Vec<String>> {
+        let (source, target, request) = (&mut self.source, &mut self.target, &state.request);
+        let mut carried = Carried { accounts: None, labels: false };
+        if with_accounts {
+            let label = format!("{}_accounts", &state.label[..state.label.floor_char_boundary(MAX_LABEL_START_BYTES)]);
+            carried.accounts = Some(accounts::copy(source, target, request, &label).await?);
+        }
+        Ok(left_behind::list(source, target, request, carried).await)
+    }
+
+    /// Note what the snapshot holds. The restore may have ended long ago, so the target's tables do not tell.
+    async fn mark(&mut self, state: &mut State) -> Result<()> {
+        let (database, timestamp) = (&state.request.database, state.timestamp.as_deref().unwrap_or_default());
+        let details = self.target.details(&state.request.to_repository, &state.label, timestamp).await?;
+        let mut listed = snapshot::listed(&details).unwrap_or_default();
+        for table in state.stored() {
+            let target = unless_gone(self.target.partitions(database, &table).await)?;
+            let mut marks = match listed.remove(&table) {
+                Some(marks) => marks,
+                None => {
+                    let source = unless_gone(self.source.partitions(database, &table).await)?;
+                    let before = state.before.get(&table).cloned().unwrap_or_default();
+                    snapshot::inferred(&before.partitions, &source, &target)
+                }
+            };
+            for (name, mark) in &mut marks {
+                mark.target_id = target.get(name).map(|there| there.id);
+            }
+            state.snapshot.insert(table, marks);
+        }
+        Ok(())
+    }
+
+    async fn send_restore(&mut self, state: &State) -> Result<()> {
+        let request = &state.request;
+        let timestamp = state.timestamp.as_deref().unwrap_or_default();
+        let mut properties = vec![("backup_timestamp".to_owned(), timestamp.to_owned())];
+        properties.extend_from_slice(&request.restore_properties);
+        let statement = format!(
+            "RESTORE SNAPSHOT `{}`.`{}` FROM `{}`{}",
+            request.database,
+            state.label,
+            request.to_repository,
+            properties_clause(&properties)
+        );
+        self.target.query(&statement).await.map(drop)
+    }
+}
+
+fn show_restore(state: &State) -> String {
+    format!("SHOW RESTORE FROM `{}` WHERE LABEL = \"{}\"", state.request.database, state.label)
+}
