@@ -9,6 +9,7 @@ mod many;
 mod observe;
 mod one_percent;
 mod overwrite;
+mod restore;
 mod stage;
 mod unchanged;
 
@@ -38,7 +39,7 @@ async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option
         dir: args.dir.clone(),
         frontends: 1,
         // Every backend holds every tablet, so restic sees the whole table in one data directory.
-        backends: if scenario == Scenario::Growth { 3 } else { 1 },
+        backends: if matches!(scenario, Scenario::Growth | Scenario::Restore) { 3 } else { 1 },
         brokers: 1,
         port_base: args.port_base,
         repos: common::local_roots(&args.location),
@@ -74,6 +75,7 @@ async fn measure(stage: &mut Stage<'_>, scenario: Scenario, peer: Option<&peers:
         Scenario::Unchanged => unchanged::measure(stage, restic.as_ref()).await?,
         Scenario::Overwrite => overwrite::measure(stage, restic.as_ref()).await?,
         Scenario::Many => many::measure(stage).await?,
+        Scenario::Restore => restore::measure(stage, restic.as_ref()).await?,
     }
     stage.peaks.print();
     Ok(())

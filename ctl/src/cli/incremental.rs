@@ -17,6 +17,8 @@ pub(crate) enum Scenario {
     Overwrite,
     /// Requests and time as snapshots accumulate.
     Many,
+    /// Repository bytes that a restore with three replicas reads, and a rollback of a 1% load.
+    Restore,
 }
 
 /// `bench incremental`.
@@ -32,7 +34,7 @@ pub(crate) struct IncrementalArgs {
     #[arg(long = "property", value_parser = key_value)]
     pub(crate) properties: Vec<(String, String)>,
     /// Scenarios to run, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["growth", "one-percent", "unchanged", "overwrite", "many"])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["growth", "one-percent", "unchanged", "overwrite", "many", "restore"])]
     pub(crate) scenarios: Vec<Scenario>,
     /// Also back up one backend's data directory with this tool; for local and S3 locations.
     #[arg(long, value_delimiter = ',', value_parser = ["restic"])]
@@ -64,7 +66,10 @@ pub(crate) struct IncrementalArgs {
     /// many: snapshots at the second measurement; the first is at a tenth of them.
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(20..=100_000))]
     pub(crate) snapshots: u32,
-    /// Tablets of the table in growth, one-percent and overwrite.
+    /// restore: approximate size of one replica of the table.
+    #[arg(long, default_value = "256MiB", value_parser = table_size)]
+    pub(crate) restore_size: Size,
+    /// Tablets of the table in growth, one-percent, overwrite and restore.
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(1..=1_000))]
     pub(crate) buckets: u32,
     /// Repetitions of each timed comparison; medians count.

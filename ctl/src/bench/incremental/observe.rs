@@ -31,13 +31,22 @@ pub(super) async fn usage(stage: &Stage<'_>, repository: &str) -> Result<Usage> 
 
 /// The broker's request count once it is idle, so that the clean-up after a job counts too.
 pub(super) async fn requests(stage: &Stage<'_>) -> Result<u64> {
+    when_idle(stage, "coffer_broker_requests_total").await
+}
+
+/// The same for the bytes that were read from repositories, metadata included.
+pub(super) async fn bytes_read(stage: &Stage<'_>) -> Result<u64> {
+    when_idle(stage, "coffer_broker_sent_bytes_total").await
+}
+
+async fn when_idle(stage: &Stage<'_>, metric: &str) -> Result<u64> {
     let begun = Instant::now();
     let mut previous = None;
     while begun.elapsed() < stage.limit() {
         let page = metrics(stage, Role::Broker).await?;
         let count = sum(&page, "coffer_broker_requests_total");
         if previous == Some(count) && sum(&page, "coffer_broker_requests_in_flight") == 0 {
-            return Ok(count);
+            return Ok(sum(&page, metric));
         }
         previous = Some(count);
         tokio::time::sleep(IDLE_AFTER).await;

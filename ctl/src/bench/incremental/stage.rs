@@ -83,12 +83,12 @@ impl<'a> Stage<'a> {
         self.job(&statement, &show, &format!("BACKUP {label}")).await
     }
 
-    /// Restore a copy of the table, compare it with the fingerprint `expected` if given, and drop it. Only the job is timed.
+    /// Download a copy of the table, compare it with the fingerprint `expected` if given, and drop it. Only the job is timed.
     pub(super) async fn restore(&mut self, repository: &str, label: &str, expected: Option<&Row>) -> Result<Duration> {
         let replicas = self.state.of_role(Role::Backend).count();
         let statement = format!(
             "RESTORE SNAPSHOT {DATABASE}.`{label}` FROM {repository} ON ({TABLE} AS {COPY}) \
-             PROPERTIES (\"replication_num\" = \"{replicas}\")"
+             PROPERTIES (\"replication_num\" = \"{replicas}\", \"force_download\" = \"true\")"
         );
         common::settle().await?;
         let took = self.job(&statement, &format!("SHOW RESTORE FROM {DATABASE}"), "RESTORE").await?;
@@ -112,7 +112,7 @@ impl<'a> Stage<'a> {
         row.ok_or_else(|| Error::not_found(format!("{statement} returned no row")))
     }
 
-    async fn job(&mut self, statement: &str, show: &str, name: &str) -> Result<Duration> {
+    pub(super) async fn job(&mut self, statement: &str, show: &str, name: &str) -> Result<Duration> {
         forget_peaks(self.state)?;
         let (limit, begun) = (self.limit(), Instant::now());
         self.session.query_now(statement).await?;
