@@ -6,6 +6,7 @@
 //! counts. The cluster, the folder of the run in the storage and all files go when the run ends, however it ends.
 
 mod big;
+mod proxy;
 mod report;
 mod small;
 mod stage;
@@ -15,12 +16,12 @@ use crate::bench::common;
 use crate::bench::store::peers;
 use crate::cli::{BackupBenchArgs, UpArgs};
 use crate::cluster;
-use crate::cluster::state::{Home, Role, State};
+use crate::cluster::state::Role;
 use crate::interrupt;
 use crate::sql::{Login, Session};
 use crate::tour::load::Loader;
 use coffer_stdx::Result;
-use coffer_store::Store;
+use proxy::{Link, Proxy};
 use report::Report;
 use stage::{DATABASE, Stage};
 use std::sync::Arc;
@@ -28,7 +29,10 @@ use std::time::Duration;
 
 /// Run the measurements and print them.
 pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
-    let place = peers::Place { location: &args.location, properties: &args.properties, peers_dir: &args.peers_dir };
+    let mut properties = args.properties.clone();
+    let link = Link { latency: Duration::from_millis(args.latency), bytes_per_second: args.connection_rate.0 };
+    let _proxy = Proxy::insert(link, &mut properties).await?;
+    let place = peers::Place { location: &args.location, properties: &properties, peers_dir: &args.peers_dir };
     // What is missing is said before anything is made.
     let peers = peers::find(&args.peers, &place)?;
     let up = UpArgs {
@@ -44,38 +48,32 @@ pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
     // Without merges of files, so that all carry the same ones.
     let (home, state) = cluster::create(&up, true).await?;
     let run = format!("bench-backup-{}", std::process::id());
-    let measured = interrupt::unless(measure(args, (&home, &state), (Arc::clone(&root), &run), peers)).await;
+    let measured = interrupt::unless(async {
+        let login = Login::root(state.mysql()?);
+        let http = &common::first(&state, Role::Frontend)?.addresses.http;
+        let mut stage = Stage {
+            args,
+            home: &home,
+            state: &state,
+            loader: Loader::new(http, &login.user, &login.password, DATABASE)?,
+            session: Session::new(login),
+            root: Arc::clone(&root),
+            run: run.clone(),
+            peers,
+            report: Report::new(Duration::from_secs(args.peer_limit)),
+        };
+        stage.prepare(&properties).await?;
+        if args.tablets > 0 {
+            small::measure(&mut stage).await?;
+        }
+        if args.big.0 > 0 {
+            big::measure(&mut stage).await?;
+        }
+        Ok(stage.report)
+    })
+    .await;
     let removed = root.delete(&run, true).await;
     cluster::destroy(&home, &state).await?;
     measured?.print();
     removed
-}
-
-async fn measure(
-    args: &BackupBenchArgs,
-    (home, state): (&Home, &State),
-    (root, run): (Arc<dyn Store>, &str),
-    peers: Vec<peers::Peer>,
-) -> Result<Report> {
-    let login = Login::root(state.mysql()?);
-    let http = state.of_role(Role::Frontend).next().map(|node| node.addresses.http.clone()).unwrap_or_default();
-    let mut stage = Stage {
-        args,
-        home,
-        state,
-        loader: Loader::new(&http, &login.user, &login.password, DATABASE)?,
-        session: Session::new(login),
-        root,
-        run: run.to_owned(),
-        peers,
-        report: Report::new(Duration::from_secs(args.peer_limit)),
-    };
-    stage.prepare().await?;
-    if args.tablets > 0 {
-        small::measure(&mut stage).await?;
-    }
-    if args.big.0 > 0 {
-        big::measure(&mut stage).await?;
-    }
-    Ok(stage.report)
 }

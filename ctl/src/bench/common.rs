@@ -14,9 +14,9 @@ use tokio::process::Command;
 
 /// Seconds that a cluster may take to start.
 pub(super) const UP_TIMEOUT_S: u64 = 120;
-/// A job is polled every 2% of its age, within these bounds.
+/// A job is polled every 2% of its age, within these bounds. Polls take CPU time from the job.
 const POLL_MIN: Duration = Duration::from_millis(4);
-const POLL_MAX: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_millis(200);
 const MAX_MEMORY_SAMPLES: u32 = 15;
 const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Memory is stable when it shrinks by less than this between two samples.

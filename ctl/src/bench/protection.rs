@@ -7,6 +7,7 @@
 mod stage;
 
 use super::common::{self, Wanted};
+use super::cpu::Cpu;
 use super::report;
 use super::restic::Restic;
 use super::store::peers::{self, Peer};
@@ -113,6 +114,7 @@ async fn round(
     for step in [Step::Backup, Step::Verify, Step::Restore] {
         for contender in order.iter().copied() {
             common::settle().await?;
+            let cpu = Cpu::now(stage.state);
             let repository = if contender == Contender::Encrypted { &encrypted } else { &plain };
             let took = match (step, restic.as_ref().filter(|_| contender == Contender::Restic)) {
                 (Step::Backup, Some(restic)) => restic.backup().await?,
@@ -121,11 +123,15 @@ async fn round(
                 (Step::Restore, Some(_)) => continue,
                 (Step::Backup, None) => stage.backup(repository).await?,
                 (Step::Verify, None) => stage.verify(repository).await?,
-                (Step::Restore, None) => stage.restore(repository, number == 0).await?,
+                (Step::Restore, None) => stage.restore(repository).await?,
             };
+            let cpu = Cpu::now(stage.state).per_gib_since(&cpu, stage.bytes);
             let rate = stage.bytes as f64 / 1e6 / took.as_secs_f64();
-            report::figure(&name(step, contender), &format!("{:.3} s, {rate:.1} MB/s", took.as_secs_f64()));
+            report::figure(&name(step, contender), &format!("{:.3} s, {rate:.1} MB/s, {cpu}", took.as_secs_f64()));
             times.entry((step, contender)).or_default().push(took);
+            if step == Step::Restore {
+                stage.drop_restored(repository, number == 0).await?;
+            }
         }
     }
     stage.drop_repository(&plain).await?;

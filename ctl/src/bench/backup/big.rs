@@ -33,18 +33,18 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     let mut theirs: Vec<Times> = stage.peers.iter().map(|_| Times::default()).collect();
     for round in 1..=stage.args.rounds {
         let label = format!("big_{round}");
-        ours.up.push(stage.backup(&label, Table::LineItem.name(), tree.files).await?);
+        ours.up.push(stage.backup(&label, Table::LineItem.name(), &tree).await?);
         for (peer, times) in stage.peers.iter().zip(&mut theirs) {
             let folder = format!("{}-{round}", peer.name);
             times.up.push(stage.peer_up(peer, &tree, &folder, stage.args.streams).await?);
         }
-        ours.down.push(stage.restore(&label, (Table::LineItem.name(), "big_back"), tree.files).await?);
+        ours.down.push(stage.restore(&label, (Table::LineItem.name(), "big_back"), &tree).await?);
         for (peer, times) in stage.peers.iter().zip(&mut theirs) {
             let folder = format!("{}-{round}", peer.name);
             times.down.push(stage.peer_down(peer, &tree, &folder, stage.args.streams).await?);
         }
-        let columns: Vec<&str> = Table::LineItem.columns().iter().map(|(name, _)| *name).collect();
-        stage.compare(Table::LineItem.name(), "big_back", &columns).await?;
+        // The restore has checked every file's hash. All columns would take an unoptimised frontend minutes.
+        stage.compare(Table::LineItem.name(), "big_back", &["l_orderkey"]).await?;
         stage.drop_table("big_back").await?;
         stage.drop_snapshot(&label).await?;
     }
@@ -90,10 +90,8 @@ fn report(stage: &mut Stage<'_>, ours: &Times, theirs: &[Times], tree: &Tree) {
         }
         let best = names.iter().zip(theirs).min_by_key(|(_, times)| median(of(times)));
         if let Some((name, times)) = best {
-            let hdfs = stage.args.location.starts_with("hdfs://");
-            let wanted = Wanted::AtLeast(if hdfs { 1.0 } else { 0.9 });
             let what = format!("{name} {way} (the fastest) / {statement} of big tablets");
-            stage.report.ratio(&what, (of(times), of(ours)), wanted);
+            stage.report.ratio(&what, (of(times), of(ours)), Wanted::AtLeast(1.0));
         }
     }
 }

@@ -109,13 +109,13 @@ async fn fill_few(stage: &mut Stage<'_>, many: &Tree, payload: usize) -> Result<
 
 async fn one_round(stage: &mut Stage<'_>, round: u32, (tree, few): (&Tree, &Tree), times: &mut Times) -> Result<()> {
     let (few_label, label) = (format!("few_{round}"), format!("many_{round}"));
-    times.few.push(stage.backup(&few_label, "few", few.files).await?);
-    times.many.push(stage.backup(&label, "many", tree.files).await?);
+    times.few.push(stage.backup(&few_label, "few", few).await?);
+    times.many.push(stage.backup(&label, "many", tree).await?);
     let folder = format!("small-{round}");
     if let Some(rclone) = stage.peers.iter().find(|peer| peer.name == "rclone") {
         times.peer.push(stage.peer_up(rclone, tree, &folder, TRANSFERS).await?);
     }
-    times.many_back.push(stage.restore(&label, ("many", "many_back"), tree.files).await?);
+    times.many_back.push(stage.restore(&label, ("many", "many_back"), tree).await?);
     if let Some(rclone) = stage.peers.iter().find(|peer| peer.name == "rclone") {
         times.peer_back.push(stage.peer_down(rclone, tree, &folder, TRANSFERS).await?);
     }

@@ -3,14 +3,15 @@
 use super::report::Report;
 use super::tree::Tree;
 use crate::bench::common::{self, settle};
+use crate::bench::cpu::Cpu;
 use crate::bench::forget_peaks;
 use crate::bench::store::peers::{Peer, Way};
 use crate::cli::BackupBenchArgs;
 use crate::cluster::state::{Home, Role, State};
 use crate::screen;
 use crate::sql::Session;
+use crate::tour;
 use crate::tour::load::Loader;
-use crate::tour::{self, progress};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_store::{PutOptions, Store, from_bytes};
@@ -50,7 +51,7 @@ impl Stage<'_> {
     }
 
     /// Database and repository.
-    pub(super) async fn prepare(&mut self) -> Result<()> {
+    pub(super) async fn prepare(&mut self, properties: &[(String, String)]) -> Result<()> {
         let args = self.args;
         let location = format!("{}/{}/repository", args.location.trim_end_matches('/'), self.run);
         let way = match (args.direct, args.location.split("://").next()) {
@@ -59,19 +60,17 @@ impl Stage<'_> {
             (true, Some("hdfs")) => "HDFS".to_owned(),
             (true, _) => "LOCAL".to_owned(),
         };
-        let tail = tour::properties_clause(&args.properties);
+        let tail = tour::properties_clause(properties);
         self.session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
         let create = format!("CREATE REPOSITORY {REPOSITORY} WITH {way} ON LOCATION \"{location}\"{tail}");
         self.session.query(&create).await.map(|_| ())
     }
 
     /// Back a table up under this label; from the statement to the end of the job.
-    pub(super) async fn backup(&mut self, label: &str, table: &str, blobs: u64) -> Result<Duration> {
+    pub(super) async fn backup(&mut self, label: &str, table: &str, tree: &Tree) -> Result<Duration> {
         let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
         let show = format!("SHOW BACKUP FROM {DATABASE} WHERE SnapshotName = \"{label}\"");
-        let took = self.job(&statement, &show, &["FINISHED"]).await?;
-        self.peaks(&format!("BACKUP {label}"), blobs);
-        Ok(took)
+        self.transfer(&format!("BACKUP {label}"), &statement, &show, tree).await
     }
 
     /// The time until every file is linked; the job is cancelled then.
@@ -79,6 +78,7 @@ impl Stage<'_> {
         let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
         let show = format!("SHOW BACKUP FROM {DATABASE} WHERE SnapshotName = \"{label}\"");
         let linked = ["UPLOAD_SNAPSHOT", "UPLOADING", "SAVE_META", "UPLOAD_INFO", "FINISHED"];
+        settle().await?;
         let took = self.job(&statement, &show, &linked).await?;
         // It may have ended by itself.
         let _ = self.session.query(&format!("CANCEL BACKUP FROM {DATABASE}")).await;
@@ -86,18 +86,17 @@ impl Stage<'_> {
     }
 
     /// Restore a table under another name.
-    pub(super) async fn restore(&mut self, label: &str, (table, alias): (&str, &str), blobs: u64) -> Result<Duration> {
+    pub(super) async fn restore(&mut self, label: &str, (table, alias): (&str, &str), tree: &Tree) -> Result<Duration> {
         let show = format!("SHOW SNAPSHOT ON {REPOSITORY} WHERE SNAPSHOT = \"{label}\"");
         let rows = self.session.query(&show).await?;
         let timestamp = rows.first().map(|row| row.get("Timestamp").to_owned()).unwrap_or_default();
         let statement = format!(
             "RESTORE SNAPSHOT {DATABASE}.{label} FROM {REPOSITORY} ON ({table} AS {alias}) \
-             PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\")"
+             PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\", \
+             \"force_download\" = \"true\")"
         );
         let show = format!("SHOW RESTORE FROM {DATABASE} WHERE LABEL = \"{label}\"");
-        let took = self.job(&statement, &show, &["FINISHED"]).await?;
-        self.peaks(&format!("RESTORE {label}"), blobs);
-        Ok(took)
+        self.transfer(&format!("RESTORE {label}"), &statement, &show, tree).await
     }
 
     /// Whether two tables hold the same in these columns.
@@ -115,7 +114,7 @@ impl Stage<'_> {
 
     /// Drop a table; what follows does not meet its removal.
     pub(super) async fn drop_table(&mut self, table: &str) -> Result<()> {
-        self.session.query(&format!("DROP TABLE {DATABASE}.{table}")).await.map(|_| ())
+        self.session.query(&format!("DROP TABLE {DATABASE}.{table} FORCE")).await.map(|_| ())
     }
 
     /// Remove a backup from the repository.
@@ -124,8 +123,6 @@ impl Stage<'_> {
     }
 
     async fn job(&mut self, statement: &str, show: &str, ends: &[&str]) -> Result<Duration> {
-        settle().await?;
-        forget_peaks(self.state)?;
         let limit = Duration::from_secs(self.args.limit);
         let begun = Instant::now();
         tour::say_and_run(&mut self.session, statement).await?;
@@ -133,11 +130,23 @@ impl Stage<'_> {
         Ok(begun.elapsed())
     }
 
-    fn peaks(&mut self, during: &str, blobs: u64) {
+    /// Run a job that moves `tree`, print its row and record the peaks of memory.
+    async fn transfer(&mut self, what: &str, statement: &str, show: &str, tree: &Tree) -> Result<Duration> {
+        settle().await?;
+        forget_peaks(self.state)?;
+        let cpu = Cpu::now(self.state);
+        let took = self.job(statement, show, &["FINISHED"]).await?;
+        self.print_row(what, took, &cpu, tree);
         for node in &self.state.processes {
             let peak = node.process.map_or(0, |process| process.memory("VmHWM"));
-            self.report.memory(&node.name, during, peak, blobs);
+            self.report.memory(&node.name, what, peak, tree.files);
         }
+        Ok(took)
+    }
+
+    fn print_row(&self, what: &str, took: Duration, before: &Cpu, tree: &Tree) {
+        let cpu = Cpu::now(self.state).per_gib_since(before, tree.bytes);
+        screen::line(&format!("{what:<16} {:>7.2} s  {cpu}", took.as_secs_f64()));
     }
 
     /// Carry a tree to the storage with another tool.
@@ -146,7 +155,7 @@ impl Stage<'_> {
         // Not every tool makes the folders above its own.
         self.root.put(&format!("{}/peers/begun", self.run), from_bytes("x"), PutOptions::default()).await?;
         peer.prepare(&folder).await?;
-        self.call(peer, Way::Up, &tree.dir, (&folder, streams)).await
+        self.timed(peer, Way::Up, tree, peer.call(Way::Up, &tree.dir, &folder, streams)).await
     }
 
     /// Carry it back, look at it and remove it here and there. A tool that takes longer than the limit of peers is stopped,
@@ -155,7 +164,7 @@ impl Stage<'_> {
         let folder = self.folder(folder);
         let target = self.dir("down");
         std::fs::create_dir_all(&target).context(|| format!("create {}", target.display()))?;
-        let took = self.call(peer, Way::Down, &target, (&folder, streams)).await?;
+        let took = self.timed(peer, Way::Down, tree, peer.call(Way::Down, &target, &folder, streams)).await?;
         if took < self.peer_limit() && !tree.is_in(&target)? {
             return Err(Error::corrupt(format!("{}: what came back is not what went up", peer.name)));
         }
@@ -168,20 +177,24 @@ impl Stage<'_> {
         format!("{}/peers/{folder}", self.run)
     }
 
-    async fn call(
+    /// Time a call of another tool and print its row.
+    async fn timed(
         &self,
         peer: &Peer,
         way: Way,
-        local: &std::path::Path,
-        (folder, streams): (&str, usize),
+        tree: &Tree,
+        call: impl Future<Output = Result<()>>,
     ) -> Result<Duration> {
         settle().await?;
         let said = if way == Way::Up { "up" } else { "down" };
-        progress::chapter(&format!("{}, {said}", peer.name));
         let limit = self.peer_limit();
-        let begun = Instant::now();
-        match tokio::time::timeout(limit, peer.call(way, local, folder, streams)).await {
-            Ok(called) => called.map(|()| begun.elapsed().min(limit)),
+        let (cpu, begun) = (Cpu::now(self.state), Instant::now());
+        match tokio::time::timeout(limit, call).await {
+            Ok(called) => {
+                let took = called.map(|()| begun.elapsed().min(limit))?;
+                self.print_row(&format!("{}, {said}", peer.name), took, &cpu, tree);
+                Ok(took)
+            }
             Err(_) if way == Way::Down => {
                 screen::complain(&format!("{}, {said}: stopped after {} s", peer.name, limit.as_secs()));
                 Ok(limit)

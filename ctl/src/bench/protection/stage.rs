@@ -20,7 +20,7 @@ const PASSPHRASE: &str = "measured, not secret";
 pub(super) struct Stage<'a> {
     pub(super) args: &'a ProtectionArgs,
     pub(super) home: &'a Home,
-    state: &'a State,
+    pub(super) state: &'a State,
     session: Session,
     /// Hard links to the table's files. Unlike the data directory, it never holds a restored copy.
     pub(super) files: PathBuf,
@@ -83,20 +83,23 @@ impl<'a> Stage<'a> {
         Ok(self.job(&statement, &show).await?.0)
     }
 
-    /// Restore a copy of the table, optionally compare its rows, and drop it. Only the job is timed.
-    pub(super) async fn restore(&mut self, repository: &str, compare: bool) -> Result<Duration> {
+    /// Restore a copy of the table.
+    pub(super) async fn restore(&mut self, repository: &str) -> Result<Duration> {
         let statement = format!(
             "RESTORE SNAPSHOT bench.{repository} FROM {repository} ON (measured AS restored) \
-             PROPERTIES (\"replication_num\" = \"1\")"
+             PROPERTIES (\"replication_num\" = \"1\", \"force_download\" = \"true\")"
         );
-        let (took, _) = self.job(&statement, "SHOW RESTORE FROM bench").await?;
+        Ok(self.job(&statement, "SHOW RESTORE FROM bench").await?.0)
+    }
+
+    /// Drop the copy, optionally after comparing its rows.
+    pub(super) async fn drop_restored(&mut self, repository: &str, compare: bool) -> Result<()> {
         if compare && self.fingerprint("restored").await? != self.fingerprint("measured").await? {
             return Err(Error::corrupt(format!(
                 "the rows restored from repository {repository} differ from the table's"
             )));
         }
-        self.session.query("DROP TABLE bench.restored FORCE").await?;
-        Ok(took)
+        self.session.query("DROP TABLE bench.restored FORCE").await.map(drop)
     }
 
     pub(super) async fn verify(&mut self, repository: &str) -> Result<Duration> {
