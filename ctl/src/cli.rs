@@ -509,9 +509,9 @@ fn key_value(text: &str) -> Result<(String, String), String> {
 /// Shape of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// A table.
+    /// Text for people.
     Text,
-    /// One JSON object.
+    /// JSON for programs.
     Json,
 }
 

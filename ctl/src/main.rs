@@ -12,6 +12,7 @@ mod completion;
 mod doctor;
 mod http;
 mod interrupt;
+mod jobs;
 mod migrate;
 mod repository;
 mod screen;
@@ -39,6 +40,9 @@ fn main() -> ExitCode {
 
 async fn run(command: cli::Command) -> Result<ExitCode> {
     match command {
+        cli::Command::Backup(args) => return jobs::backup(&args).await,
+        cli::Command::Restore(args) => return jobs::restore(&args).await,
+        cli::Command::Verify(args) => return jobs::verify(&args).await,
         cli::Command::Cluster(command) => cluster::run(command).await?,
         cli::Command::Bench(args) => bench::run(&args).await?,
         cli::Command::Tour(args) => tour::run(&args).await?,

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 /// Longest time to wait for a TCP connection and the handshake.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// Idle time before TCP keepalive probes, which end the wait for a host that has disappeared.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
 /// How much of a failed statement an error shows, characters.
 const STATEMENT_CHARS: usize = 120;
-/// Lines of a cell that are printed vertically.
-const CELL_LINES: usize = 8;
 
 /// Where a frontend answers, and as whom.
 #[derive(Debug, Clone)]
@@ -52,6 +52,7 @@ impl Login {
             .user(Some(self.user.clone()))
             .pass(Some(self.password.clone()))
             .prefer_socket(false)
+            .tcp_keepalive(Some(KEEPALIVE_AFTER))
             .ssl_opts(self.ca.as_ref().map(only))
             .max_allowed_packet(Some(64 << 20))
             .wait_timeout(Some(28_800))
@@ -94,21 +95,10 @@ impl Row {
         &self.cells
     }
 
-    /// As the `mariadb` client prints a row after `\G`; of a long cell only the first lines.
-    pub(crate) fn vertical(&self, number: usize) -> String {
-        let width = self.cells.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
-        let stars = "*".repeat(27);
-        let mut text = format!("{stars} {number}. row {stars}");
-        for (name, value) in &self.cells {
-            let value = value.as_deref().unwrap_or("NULL");
-            let shown: Vec<&str> = value.lines().take(CELL_LINES).collect();
-            text.push_str(&format!("\n{name:>width$}: {}", shown.join("\n")));
-            let more = value.lines().count().saturating_sub(CELL_LINES);
-            if more > 0 {
-                text.push_str(&format!("\n... {more} more lines"));
-            }
-        }
-        text
+    /// `Name: value, ...` for those of these columns that have a value.
+    pub(crate) fn summary(&self, columns: &[&str]) -> String {
+        let filled = columns.iter().filter(|column| !self.get(column).is_empty());
+        filled.map(|column| format!("{column}: {}", self.get(column))).collect::<Vec<_>>().join(", ")
     }
 
     fn from_wire(row: mysql_async::Row) -> Row {
@@ -166,6 +156,11 @@ impl Session {
         }
         let rows = answered.map_err(|error| failed(statement, &error))?;
         Ok(rows.into_iter().map(Row::from_wire).collect())
+    }
+
+    /// The text of the last reply without rows.
+    pub(crate) fn info(&self) -> String {
+        self.conn.as_ref().map(|conn| conn.info().into_owned()).unwrap_or_default()
     }
 
     /// The connection we have, if the other end still answers on it; else a new one.
@@ -235,7 +230,7 @@ mod tests {
     fn a_row_reads_by_name_and_prints_vertically() {
         let row = Row { cells: vec![("JobId".to_owned(), Some("7".to_owned())), ("Err".to_owned(), None)] };
         assert_eq!((row.get("jobid"), row.get("Err"), row.get("none")), ("7", "", ""));
-        assert!(row.vertical(1).ends_with("\nJobId: 7\n  Err: NULL"));
+        assert_eq!(row.summary(&["JobId", "Err"]), "JobId: 7");
     }
 
     #[test]

@@ -304,5 +304,8 @@ fn greet(home: &Home, state: &State) -> Result<()> {
     let (host, port) = mysql.rsplit_once(':').unwrap_or((mysql, ""));
     screen::line(&format!("cluster in {} is alive: {} processes", home.dir().display(), state.processes.len()));
     screen::line(&format!("connect with: mariadb -h {host} -P {port} -u root"));
+    if let Some(frontend) = state.of_role(Role::Frontend).next() {
+        screen::line(&format!("web console: http://{}/ (user root)", frontend.addresses.http));
+    }
     Ok(())
 }

@@ -23,7 +23,7 @@ const ROLES: [(&str, &[&str]); 3] = [
     ("broker", &["local_roots"]),
 ];
 
-/// Everything that can be seen here.
+/// The configuration files of this machine and what they name.
 pub(crate) fn look(config_dir: &Path) -> Vec<Finding> {
     let (mut findings, running) = (Vec::new(), running());
     for (role, options) in ROLES {
@@ -46,8 +46,12 @@ pub(crate) fn look(config_dir: &Path) -> Vec<Finding> {
         findings.extend(metadata_key(&text, writer.as_ref()));
         findings.extend(certificates(&text, &about));
     }
-    findings.extend(running.into_iter().filter_map(|(pid, name)| limits(pid, &name)));
     findings
+}
+
+/// The limits of the Coffer processes here that are `wanted`.
+pub(super) fn processes(wanted: impl Fn(u32) -> bool) -> Vec<Finding> {
+    running().into_iter().filter(|(pid, _)| wanted(*pid)).filter_map(|(pid, name)| limits(pid, &name)).collect()
 }
 
 /// The directories that a configuration names under some options.

@@ -7,6 +7,7 @@ mod accounts;
 mod cluster;
 mod finding;
 mod local;
+mod membership;
 mod reach;
 mod writer;
 
@@ -20,7 +21,7 @@ use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, Result};
 use finding::{Finding, Level};
 use reach::{Certificates, Port};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Tables whose replicas are looked at, each with three statements.
@@ -37,8 +38,11 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
         let (user, password) = (args.user.clone(), args.password.clone());
         let login = Login { address: address.clone(), user, password, ca: args.ca.clone() };
         let own = args.cert.clone().zip(args.key.clone()).or_else(|| local::certificate(&args.config_dir));
-        findings.extend(of_cluster(login, own).await?);
-    } else if findings.is_empty() {
+        findings.extend(of_cluster(login, own, &args.config_dir).await?);
+    } else {
+        findings.extend(local::processes(|_| true));
+    }
+    if findings.is_empty() {
         let dir = args.config_dir.display();
         return Err(Error::invalid(format!(
             "nothing to check: no configuration in {dir}, no running process here; --mysql host:9030 names a cluster"
@@ -57,7 +61,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
 }
 
 /// `own` are the files of a certificate and its key, to be shown to the ports between processes.
-async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>) -> Result<Vec<Finding>> {
+async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir: &Path) -> Result<Vec<Finding>> {
     let address = login.address.clone();
     let shown = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
     let authority = login.ca.as_deref().map(|ca| Authority::showing(ca, shown)).transpose()?;
@@ -85,7 +89,10 @@ async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>) -> Result<Vec
     let grants = session.query("SHOW ALL GRANTS").await.unwrap_or_default();
     let config = session.query("ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"").await.unwrap_or_default();
     findings.extend(accounts::judge(&grants, &config));
-    findings.extend(reach::look(ports(&shown), certificates).await);
+    let ports = ports(&shown);
+    let here = membership::local_ports(ports.iter().map(|port| port.address.as_str()));
+    findings.extend(local::processes(|pid| membership::is_member(pid, &here, config_dir)));
+    findings.extend(reach::look(ports, certificates).await);
     Ok(findings)
 }
 

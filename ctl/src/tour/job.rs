@@ -1,4 +1,4 @@
-//! Following a backup or restore job through its SHOW row until it ends.
+//! Following a job through its SHOW row until it ends.
 
 use crate::screen;
 use crate::sql::{Row, Session};
@@ -24,8 +24,6 @@ pub(crate) struct Ended {
     pub(crate) row: Row,
     /// From the first look to the end.
     pub(crate) took: Duration,
-    /// The states that were seen, in order.
-    pub(crate) states: Vec<String>,
 }
 
 /// Wait until the job that `show` shows is FINISHED.
@@ -70,26 +68,30 @@ async fn until_end(
 ) -> Result<Ended> {
     let begun = Instant::now();
     let bar = progress::of_unknown(what);
-    let mut states: Vec<String> = Vec::new();
+    let mut last_state = String::new();
     let mut pause = POLL_MIN;
+    let mut id: Option<String> = None;
     let mut last_seen = Instant::now();
     loop {
         match session.query(show).await {
             Ok(rows) => {
                 last_seen = Instant::now();
-                let row = rows.into_iter().next_back().ok_or_else(|| Error::not_found(format!("{show}: no job")))?;
+                // A newer job must not take the place of the one that was seen first.
+                let row = rows.into_iter().rfind(|row| id.as_ref().is_none_or(|id| id == row.get("JobId")));
+                let row = row.ok_or_else(|| Error::not_found(format!("{show}: no job")))?;
+                id = Some(row.get("JobId").to_owned());
                 let state = row.get("State").to_owned();
-                let new_state = states.last() != Some(&state);
+                let new_state = last_state != state;
                 if new_state {
                     bar.set_message(format!("{what}: {state}"));
-                    states.push(state.clone());
+                    last_state.clone_from(&state);
                 }
                 tell(&row, new_state);
                 advance(&bar, &row);
                 match state.as_str() {
                     "FINISHED" => {
                         bar.finish_and_clear();
-                        return Ok(Ended { row, took: begun.elapsed(), states });
+                        return Ok(Ended { row, took: begun.elapsed() });
                     }
                     "CANCELLED" => {
                         bar.finish_and_clear();

@@ -100,7 +100,8 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
 
     progress::chapter("lose the tables");
     for table in Table::ALL {
-        say_and_run(&mut session, &format!("DROP TABLE {}.{}", place.database, table.name())).await?;
+        // FORCE skips the recycle bin, whose files the restore would reuse.
+        say_and_run(&mut session, &format!("DROP TABLE {}.{} FORCE", place.database, table.name())).await?;
     }
 
     progress::chapter("restore the incremental backup");
@@ -172,7 +173,7 @@ async fn load_more(place: &Place, scale: f64, label: &str) -> Result<u64> {
 fn savings(snapshot: &Row) -> Result<String> {
     let (new, reused) = (snapshot.number("NewBytes")? as f64, snapshot.number("ReusedBytes")? as f64);
     Ok(format!(
-        "\nSAVED {:.1}%: the incremental backup uploaded {:.2} MB and reused {:.2} MB",
+        "SAVED {:.1}%: the incremental backup uploaded {:.2} MB and reused {:.2} MB",
         100.0 * reused / (new + reused).max(1.0),
         new / 1e6,
         reused / 1e6
@@ -187,11 +188,11 @@ async fn backup(session: &mut Session, place: &Place, label: &str, kind: &str) -
         format!("BACKUP SNAPSHOT {database}.{label} TO {REPOSITORY} ON ({tables}) PROPERTIES (\"type\" = \"{kind}\")");
     say_and_run(session, &statement).await?;
     let show = format!("SHOW BACKUP FROM {database} WHERE SnapshotName = \"{label}\"");
-    show_job(&show, &job::follow(session, &show, "backup").await?);
+    show_job(&job::follow(session, &show, "backup").await?, &["SnapshotName", "State", "Rows"]);
     let show = format!("SHOW SNAPSHOT ON {REPOSITORY} WHERE SNAPSHOT = \"{label}\"");
     let rows = session.query(&show).await?;
     let row = rows.first().ok_or_else(|| Error::not_found(format!("{show}: no snapshot")))?;
-    screen::line(&format!("{show}\n{}", row.vertical(1)));
+    screen::line(&format!("  {}", row.summary(&["Timestamp", "Status", "Type", "NewBytes", "ReusedBytes"])));
     Ok(row.clone())
 }
 
@@ -228,13 +229,12 @@ async fn restore(session: &mut Session, place: &Place, label: &str) -> Result<()
     let database = &place.database;
     say_and_run(session, &format!("RESTORE SNAPSHOT {database}.{label} FROM {REPOSITORY}")).await?;
     let show = format!("SHOW RESTORE FROM {database} WHERE LABEL = \"{label}\"");
-    show_job(&show, &job::follow(session, &show, "restore").await?);
+    show_job(&job::follow(session, &show, "restore").await?, &["State", "DownloadedBytes", "PeerCopiedBytes"]);
     Ok(())
 }
 
-fn show_job(show: &str, ended: &Ended) {
-    screen::line(&format!("{show}\n{}", ended.row.vertical(1)));
-    screen::line(&format!("took {:.2} s, seen: {}", ended.took.as_secs_f64(), ended.states.join(" -> ")));
+fn show_job(ended: &Ended, columns: &[&str]) {
+    screen::line(&format!("  {} ({:.2} s)", ended.row.summary(columns), ended.took.as_secs_f64()));
 }
 
 /// Per table: count and checksums, with the names of the columns.
@@ -261,16 +261,13 @@ fn conclude(before: &[Fingerprint], after: &[Fingerprint], loaded: u64, begun: I
     let mut compared = 0;
     let rows_of = |fingerprint: &Fingerprint| fingerprint.first().and_then(|(_, rows)| rows.parse::<u64>().ok());
     let pairs = before.iter().flatten().zip(after.iter().flatten());
-    let mut lines = Vec::new();
     for ((name, was), (_, is)) in pairs {
         compared += 1;
-        let verdict = if was == is { "equal" } else { "DIFFERENT" };
-        lines.push(vec![name.clone(), was.clone(), is.clone(), verdict.to_owned()]);
         if was != is {
+            screen::line(&format!("{name}: {was} before, {is} after"));
             different.push(name.clone());
         }
     }
-    screen::line(&screen::table(&["what", "before", "after", ""], &lines));
     let counted: u64 = before.iter().filter_map(rows_of).sum();
     if counted != loaded {
         return Err(Error::corrupt(format!("{loaded} rows were loaded, {counted} were counted before the backup")));
@@ -279,7 +276,7 @@ fn conclude(before: &[Fingerprint], after: &[Fingerprint], loaded: u64, begun: I
         return Err(Error::corrupt(format!("NOT EQUAL after the restore: {}", different.join(", "))));
     }
     screen::line(&format!(
-        "\nALL EQUAL: {counted} rows of {} tables are back, {compared} counts and checksums are the same ({:.1} s)",
+        "ALL EQUAL: {counted} rows of {} tables are back, {compared} counts and checksums are the same ({:.1} s)",
         before.len(),
         begun.elapsed().as_secs_f64()
     ));

@@ -264,9 +264,12 @@ async fn the_quickstart_ends_with_all_equal_twice() -> Outcome {
         assert!(output.status.success(), "{said}");
         assert!(said.lines().any(|line| line.starts_with("ALL EQUAL")), "{said}");
         assert!(said.contains("SAVED ") && said.contains("Type: INCREMENTAL"), "{said}");
-        for part in ["SnapshotName: tour_", "State: FINISHED", "Timestamp: ", "mariadb -h 127.0.0.1 -P"] {
+        for part in
+            ["SnapshotName: tour_", "State: FINISHED", "Timestamp: ", "mariadb -h 127.0.0.1 -P", "console: http"]
+        {
             assert!(said.contains(part), "{part}: {said}");
         }
+        assert!(said.lines().count() <= 60, "it should fit on two screens: {said}");
     }
     Ok(())
 }

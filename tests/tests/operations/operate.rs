@@ -54,7 +54,8 @@ async fn the_doctor_finds_what_is_ill_and_nothing_else() -> Outcome {
         anyhow::ensure!((well("versions"), well("brokers")) == (1, 1), "{findings:?}");
         // Neither root nor admin has a password, but the frontend is on loopback.
         anyhow::ensure!(well("accounts") == 2, "{findings:?}");
-        anyhow::ensure!(well("limits") + with(&findings, "limits", "warning").len() >= 4, "{findings:?}");
+        // Other tests run clusters on this machine too.
+        anyhow::ensure!(well("limits") + with(&findings, "limits", "warning").len() == 4, "{findings:?}");
         Ok(())
     })
     .await?;
@@ -109,7 +110,7 @@ async fn habits_of_a_shell() -> Outcome {
     for word in ["Examples:", "cofferctl doctor --mysql", "Exit codes:", "COFFER_PASSWORD", "migrate"] {
         assert!(text.contains(word), "{word}: {text}");
     }
-    for command in ["doctor", "migrate", "cluster", "tour"] {
+    for command in ["doctor", "migrate", "cluster", "tour", "backup", "restore", "verify"] {
         let text = String::from_utf8(cofferctl(&[command, "--help"]).await?.stdout)?;
         assert!(text.contains("Exit codes:") && text.contains("Examples:"), "{text}");
     }
