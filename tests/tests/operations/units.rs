@@ -16,13 +16,14 @@ fn systemd_finds_no_fault_with_the_units() -> Outcome {
         return Ok(());
     }
     let dir = tempfile::tempdir()?;
-    for role in ["fe", "be", "broker"] {
-        let name = format!("coffer-{role}.service");
+    let daemons = ["coffer-fe", "coffer-be", "coffer-broker"].map(|daemon| (daemon, daemon));
+    for (service, binary) in daemons.into_iter().chain([("coffer-standby@", "cofferctl")]) {
+        let name = format!("{service}.service");
         let text = std::fs::read_to_string(coffer_tests::crate_dir().join("../deploy/systemd").join(&name))?;
-        let installed = format!("/usr/bin/coffer-{role}");
+        let installed = format!("/usr/bin/{binary}");
         assert!(text.contains(&installed), "{name}");
         let unit = dir.path().join(&name);
-        std::fs::write(&unit, text.replace(&installed, &program(&format!("coffer-{role}"))?.display().to_string()))?;
+        std::fs::write(&unit, text.replace(&installed, &program(binary)?.display().to_string()))?;
         let verify = Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&unit).output()?;
         let said = String::from_utf8_lossy(&verify.stderr);
         let ours: Vec<&str> = said.lines().filter(|line| line.contains("coffer")).collect();
