@@ -1,0 +1,146 @@
+//! `--cutover` that waits, rolls back, is killed, and finds a difference.
+
+use super::pair::{FIRST_ROWS, LIMIT, Pair, definition, ended, is_writable, job_reaches, load};
+use anyhow::{Context, ensure};
+use coffer_tests::data::{csv, fingerprint};
+use coffer_tests::http::end_load;
+use coffer_tests::{Outcome, eventually};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::Child;
+
+/// A two-phase load that keeps a cutover in its pause until it is committed.
+async fn precommit(pair: &Pair, label: &str, first: u64) -> Outcome {
+    load(pair.source.frontend(), label)
+        .header("two_phase_commit", "true")
+        .must_succeed(csv(1, first, 10))
+        .await
+        .map(drop)
+}
+
+async fn commit(pair: &Pair, label: &str) -> Outcome {
+    let headers = [("label", label), ("txn_operation", "commit")];
+    let (_, answer) = end_load(pair.source.frontend(), "shop/_stream_load_2pc", "root", &headers).await?;
+    ensure!(answer["status"] == "Success", "{answer}");
+    Ok(())
+}
+
+/// Starts a cutover, and returns when it has paused the source.
+async fn paused(pair: &Pair) -> anyhow::Result<Child> {
+    let before = definition(&pair.source).await?;
+    let child = pair.spawn(&["--cutover"])?;
+    eventually("the source is paused", LIMIT, || async {
+        let now = definition(&pair.source).await?;
+        ensure!(now != before && now.contains("\"paused "), "{now}");
+        Ok(())
+    })
+    .await?;
+    Ok(child)
+}
+
+async fn writable(pair: &Pair) -> anyhow::Result<[bool; 2]> {
+    Ok([is_writable(&pair.source).await?, is_writable(&pair.target).await?])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_waits_for_open_loads_and_rolls_back_when_it_cannot_finish() -> Outcome {
+    let pair = Pair::local().await?;
+    precommit(&pair, "open", FIRST_ROWS).await?;
+    let said = pair.run(&["--cutover", "--max-pause", "1s"], 1).await?;
+    assert!(said.contains("ROLLED BACK") && said.contains("load open, which is PRECOMMITTED"), "{said}");
+    assert_eq!(writable(&pair).await?, [true, false]);
+
+    let child = paused(&pair).await?;
+    kill_process(Pid::from_raw(child.id().context("no process")?.try_into()?).context("pid")?, Signal::TERM)?;
+    assert!(ended(child, 1).await?.contains("ROLLED BACK: terminated"));
+    assert_eq!(writable(&pair).await?, [true, false]);
+
+    let child = paused(&pair).await?;
+    let refused = load(pair.source.frontend(), "new").send(csv(1, 0, 1)).await?;
+    assert!(refused["Status"] == "Fail" && refused["Message"].to_string().contains("read-only"), "{refused}");
+    commit(&pair, "open").await?;
+    ended(child, 0).await?;
+    assert_eq!(writable(&pair).await?, [false, true]);
+    let report = pair.file("report.json")?;
+    let passes = report["passes"].as_array().context("passes")?;
+    let compared: Vec<u64> = passes.iter().filter_map(|pass| pass["verified"]["rows_read"].as_u64()).collect();
+    assert_eq!(
+        (compared[0], compared[compared.len() - 1]),
+        (FIRST_ROWS, 10),
+        "the pause reads only new rows: {report}"
+    );
+    assert_eq!(
+        load(pair.target.frontend(), "open").send(csv(1, FIRST_ROWS, 10)).await?["Status"],
+        "Label Already Exists"
+    );
+    assert_eq!(pair.source.sql().query("SHOW SNAPSHOT ON r").await?.len(), 1);
+    assert!(pair.run(&["--cutover"], 0).await?.contains("an earlier run"));
+    assert_eq!(pair.file("report.json")?, report);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_cutover_is_finished_by_the_next_run() -> Outcome {
+    let pair = Pair::local().await?;
+    let jobs = [("source", &pair.source, "BACKUP", "UPLOADING"), ("target", &pair.target, "RESTORE", "DOWNLOADING")];
+    for (number, (side, cluster, kind, state)) in (0..).zip(jobs) {
+        for in_pause in [false, true] {
+            let label = format!("open_{number}");
+            let (mut child, hold);
+            if in_pause {
+                precommit(&pair, &label, FIRST_ROWS + 10 * number).await?;
+                child = paused(&pair).await?;
+                hold = pair.hold(side, state)?;
+                commit(&pair, &label).await?;
+            } else {
+                hold = pair.hold(side, state)?;
+                child = pair.spawn(&["--cutover"])?;
+            }
+            job_reaches(cluster, kind, state).await?;
+            child.kill().await?;
+            assert_eq!(is_writable(&pair.source).await?, !in_pause);
+            assert!(definition(&pair.target).await?.contains("\"standby\" = \"true\""));
+            std::fs::remove_file(hold)?;
+            cluster.sql().job_finished(&format!("SHOW {kind} FROM shop")).await?;
+        }
+    }
+    pair.run(&["--cutover"], 0).await?;
+    assert_eq!(writable(&pair).await?, [false, true]);
+    let rows = fingerprint(&mut pair.target.sql(), "shop.sales").await?;
+    assert_eq!(rows, fingerprint(&mut pair.source.sql(), "shop.sales").await?);
+    assert_eq!(rows[0], (FIRST_ROWS + 20).to_string());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not_opened() -> Outcome {
+    let pair = Pair::local().await?;
+    let (mut source, mut target) = (pair.source.sql(), pair.target.sql());
+    source.run("DELETE FROM shop.sales PARTITION p01 WHERE id < 100").await?;
+    let count = |hints: &str| format!("SELECT count(*) FROM shop.sales PARTITION (p01) WITH ({hints})");
+    assert!(source.error(&count("after_version = 2")).await?.message.contains("is a DELETE"));
+    assert_ne!(source.scalar(&count("version = 2")).await?, source.scalar(&count("version = 3")).await?);
+
+    // Somebody opens the standby for a moment, between the last restore and its verification.
+    precommit(&pair, "open", FIRST_ROWS).await?;
+    let child = paused(&pair).await?;
+    let hold = pair.hold("target", "COMMITTING")?;
+    commit(&pair, "open").await?;
+    job_reaches(&pair.target, "RESTORE", "COMMITTING").await?;
+    target.run("ALTER DATABASE shop SET PROPERTIES (\"standby\" = \"false\")").await?;
+    target.run("CREATE VIEW shop.stray AS SELECT 1 AS n").await?;
+    target.run("ALTER DATABASE shop SET PROPERTIES (\"standby\" = \"true\")").await?;
+    std::fs::remove_file(hold)?;
+    assert!(ended(child, 1).await?.contains("ROLLED BACK: stray has another definition"));
+    assert_eq!(writable(&pair).await?, [true, false]);
+
+    // The DELETE comes after the first snapshot, so the second round has to verify it.
+    let hold = pair.hold("target", "DOWNLOADING")?;
+    let child = pair.spawn(&["--cutover"])?;
+    job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
+    source.run("DELETE FROM shop.sales PARTITION p01 WHERE id < 200").await?;
+    std::fs::remove_file(hold)?;
+    ended(child, 0).await?;
+    let left: u64 = target.scalar("SELECT count(*) FROM shop.sales PARTITION (p01)").await?.parse()?;
+    assert_eq!(pair.file("report.json")?["passes"][1]["verified"]["rows_read"], left);
+    Ok(())
+}

@@ -1,0 +1,133 @@
+//! A live migration through S3 and through HDFS, with writers running and the leaders of both clusters killed.
+
+use super::pair::{FIRST_ROWS, LIMIT, Pair, definition, ended, is_writable, job_reaches, load};
+use anyhow::{Context, ensure};
+use coffer_test_servers::Hdfs;
+use coffer_tests::data::csv;
+use coffer_tests::node::Node;
+use coffer_tests::s3::S3;
+use coffer_tests::{Cluster, Outcome, eventually};
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::MissedTickBehavior;
+
+const ROWS_PER_LOAD: u64 = 5;
+const WRITERS: u64 = 2;
+/// Leaves the clusters enough CPU time for their jobs.
+const LOAD_EVERY: Duration = Duration::from_millis(400);
+
+/// Clients that send each load to either cluster until one acknowledges it, or says that it has it.
+struct Writers<'a> {
+    frontends: [&'a Node; 2],
+    started: Cell<u64>,
+    acknowledged: Cell<u64>,
+    stop: Cell<bool>,
+}
+
+impl Writers<'_> {
+    async fn write(&self) -> Outcome {
+        let mut pace = tokio::time::interval(LOAD_EVERY);
+        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !self.stop.get() {
+            pace.tick().await;
+            let number = self.started.replace(self.started.get() + 1);
+            eventually("a load is acknowledged", LIMIT, || async {
+                let on_source = self.send(0, number).await;
+                if on_source.is_ok() {
+                    on_source
+                } else {
+                    self.send(1, number).await.with_context(|| format!("{on_source:?}"))
+                }
+            })
+            .await?;
+            self.acknowledged.set(self.acknowledged.get() + 1);
+        }
+        Ok(())
+    }
+
+    async fn send(&self, side: usize, number: u64) -> Outcome {
+        let rows = csv(number, FIRST_ROWS + number * ROWS_PER_LOAD, ROWS_PER_LOAD);
+        let answer = load(self.frontends[side], &format!("load_{number}")).send(rows).await?;
+        let is_committed = answer["Status"] == "Success" || answer["Status"] == "Publish Timeout";
+        ensure!(is_committed || answer["ExistingJobStatus"] == "FINISHED", "{answer}");
+        Ok(())
+    }
+
+    async fn went_on(&self) -> Outcome {
+        let wanted = self.acknowledged.get() + 2 * WRITERS;
+        eventually("loads go on", LIMIT, || async {
+            ensure!(self.acknowledged.get() >= wanted, "{} loads", self.acknowledged.get());
+            Ok(())
+        })
+        .await
+    }
+}
+
+/// Kills a cluster's leader while one of its jobs is held, and releases the job.
+async fn kill_leader(cluster: &Cluster, hold: PathBuf) -> Outcome {
+    let leader = cluster.leader().await?;
+    leader.kill();
+    std::fs::remove_file(hold)?;
+    leader.start()?;
+    cluster.until_alive().await
+}
+
+async fn migrate(create_repository: &str) -> Outcome {
+    let pair = Pair::start(Some(create_repository), 3).await?;
+    let frontends = [pair.source.node("fe-2"), pair.target.node("fe-2")];
+    let writers = Writers { frontends, started: Cell::new(0), acknowledged: Cell::new(0), stop: Cell::new(false) };
+    let operate = async {
+        let follower = pair.follow(&[])?;
+        pair.next_pass().await?;
+        writers.went_on().await?;
+        let backup = pair.hold("source", "UPLOADING")?;
+        job_reaches(&pair.source, "BACKUP", "UPLOADING").await?;
+        let restore = pair.hold("target", "DOWNLOADING")?;
+        // The follower keeps running: it must yield to the cutover, and end with it.
+        let cutover = pair.spawn(&["--cutover"])?;
+        eventually("the cutover takes over", LIMIT, || async {
+            ensure!(definition(&pair.target).await?.contains("\"cutover "), "the follower owns the standby");
+            Ok(())
+        })
+        .await?;
+        kill_leader(&pair.source, backup).await?;
+        job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
+        kill_leader(&pair.target, restore).await?;
+        ended(cutover, 0).await?;
+        ended(follower, 0).await?;
+        writers.went_on().await?;
+        writers.stop.set(true);
+        Ok(())
+    };
+    tokio::try_join!(operate, futures::future::try_join_all((0..WRITERS).map(|_| writers.write())))?;
+    let loads = writers.acknowledged.get();
+    // As if every acknowledgement had been lost.
+    for number in 0..loads {
+        writers.send(1, number).await?;
+    }
+    let rows = FIRST_ROWS + loads * ROWS_PER_LOAD;
+    let found = pair.target.sql().table("SELECT count(*), count(DISTINCT id), max(id) + 1 FROM shop.sales").await?;
+    assert_eq!(found, [[rows; 3].map(|count| count.to_string())]);
+    assert!(!is_writable(&pair.source).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_acknowledged_row_arrives_once_through_s3() -> Outcome {
+    let Some(s3) = S3::of("standby::failover::every_acknowledged_row_arrives_once_through_s3") else { return Ok(()) };
+    migrate(&s3.create_repository("BROKER local_broker", &s3.place(&s3.bucket, "-standby"))).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_acknowledged_row_arrives_once_through_hdfs() -> Outcome {
+    let test = "standby::failover::every_acknowledged_row_arrives_once_through_hdfs";
+    let Some(hdfs) = Hdfs::start(test, "simple")? else { return Ok(()) };
+    hdfs.folder("/standby")?;
+    let create = format!(
+        "CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"hdfs://{}/standby/r\" PROPERTIES \
+         (\"username\" = \"alice\", \"dfs.replication\" = \"1\")",
+        hdfs.fact("nn1")
+    );
+    migrate(&create).await
+}

@@ -1,0 +1,149 @@
+//! Two clusters that share a repository, and the runs of `cofferctl migrate` between them.
+
+use anyhow::{Context, ensure};
+use coffer_tests::data::{create, csv};
+use coffer_tests::http::StreamLoad;
+use coffer_tests::node::{Node, program};
+use coffer_tests::{Cluster, Outcome, eventually};
+use serde_json::Value;
+use std::path::PathBuf;
+use std::process::{Output, Stdio};
+use std::time::Duration;
+use tokio::process::{Child, Command};
+
+/// How long a step may take on a busy machine.
+pub(super) const LIMIT: Duration = Duration::from_secs(90);
+/// The MySQL error for a write to a read-only or standby database.
+pub(super) const READ_ONLY: u16 = 1290;
+/// Rows of `shop.sales` at the start, with ids from 0.
+pub(super) const FIRST_ROWS: u64 = 3_000;
+
+pub(super) struct Pair {
+    pub(super) source: Cluster,
+    pub(super) target: Cluster,
+    dir: tempfile::TempDir,
+}
+
+impl Pair {
+    /// With a repository in a directory.
+    pub(super) async fn local() -> anyhow::Result<Pair> {
+        Pair::start(None, 1).await
+    }
+
+    /// The source gets `shop.sales`. The target attaches repository `r` READ ONLY.
+    pub(super) async fn start(create_repository: Option<&str>, frontends: usize) -> anyhow::Result<Pair> {
+        let dir = tempfile::tempdir()?;
+        let place = dir.path().join("place");
+        std::fs::create_dir(&place)?;
+        let start = async |side: &str| {
+            let holds = dir.path().join(side);
+            std::fs::create_dir(&holds)?;
+            let builder =
+                Cluster::builder().frontends(frontends).backends(2).config("fe", &format!("job_hold_dir = {holds:?}"));
+            builder.config("broker", &format!("local_roots = [{place:?}]")).start().await
+        };
+        let (source, target) = tokio::try_join!(start("source"), start("target"))?;
+        let local =
+            format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"file://{}/r\"", place.display());
+        let create_repository = create_repository.unwrap_or(&local);
+        let mut sql = source.sql();
+        sql.run(create_repository).await?;
+        target.sql().run(&create_repository.replacen("CREATE", "CREATE READ ONLY", 1)).await?;
+        sql.run("CREATE DATABASE shop PROPERTIES (\"team\" = \"a \\\"b\\\"\")").await?;
+        sql.run(&create("shop.sales", 2, 2)).await?;
+        load(source.frontend(), "first").must_succeed(csv(5, 0, FIRST_ROWS)).await?;
+        Ok(Pair { source, target, dir })
+    }
+
+    /// A location that the brokers of both clusters may use.
+    pub(super) fn location(&self, name: &str) -> String {
+        format!("file://{}/place/{name}", self.dir.path().display())
+    }
+
+    fn command(&self, options: &[&str]) -> anyhow::Result<Command> {
+        let mut command = Command::new(program("cofferctl")?);
+        let [from, to] =
+            [&self.source, &self.target].map(|cluster| format!("mysql://root@{}", cluster.frontend().mysql));
+        command
+            .args(["migrate", "--from", &from, "--to", &to, "--repository", "r", "--database", "shop"])
+            .args(options);
+        command.current_dir(self.dir.path()).kill_on_drop(true);
+        Ok(command)
+    }
+
+    /// Runs the tool to its end, and checks its exit code.
+    pub(super) async fn run(&self, options: &[&str], code: i32) -> anyhow::Result<String> {
+        ended(self.spawn(options)?, code).await
+    }
+
+    pub(super) fn spawn(&self, options: &[&str]) -> anyhow::Result<Child> {
+        Ok(self.command(options)?.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
+    }
+
+    /// Starts `--follow`, which writes more than a pipe holds.
+    pub(super) fn follow(&self, options: &[&str]) -> anyhow::Result<Child> {
+        let mut command = self.command(&[&["--follow", "--interval", "300ms"], options].concat())?;
+        Ok(command.stdout(Stdio::null()).spawn()?)
+    }
+
+    /// A JSON file in the tool's directory.
+    pub(super) fn file(&self, name: &str) -> anyhow::Result<Value> {
+        let path = self.dir.path().join("coffer-migrate-shop").join(name);
+        Ok(serde_json::from_slice(&std::fs::read(&path).with_context(|| name.to_owned())?)?)
+    }
+
+    /// Waits for a pass that started after this call, and returns its status.
+    pub(super) async fn next_pass(&self) -> anyhow::Result<Value> {
+        let wanted = self.file("status.json").ok().and_then(|status| status["passes"].as_u64()).unwrap_or(0) + 2;
+        eventually("a pass ends", LIMIT, || async {
+            let status = self.file("status.json")?;
+            ensure!(status["state"] == "passed" && status["passes"].as_u64() >= Some(wanted), "{status}");
+            Ok(status)
+        })
+        .await
+    }
+
+    /// While this file exists, the jobs of the `source` or `target` stop in that state.
+    pub(super) fn hold(&self, side: &str, state: &str) -> anyhow::Result<PathBuf> {
+        let path = self.dir.path().join(side).join(state);
+        std::fs::write(&path, "")?;
+        Ok(path)
+    }
+}
+
+pub(super) async fn ended(child: Child, code: i32) -> anyhow::Result<String> {
+    let Output { status, stdout, stderr } = tokio::time::timeout(LIMIT, child.wait_with_output()).await??;
+    let said = format!("{}{}", String::from_utf8_lossy(&stderr), String::from_utf8_lossy(&stdout));
+    ensure!(status.code() == Some(code), "{status} instead of {code}: {said}");
+    Ok(said)
+}
+
+pub(super) fn load(frontend: &Node, label: &str) -> StreamLoad {
+    StreamLoad::new(frontend, "shop", "sales").header("label", label)
+}
+
+/// SHOW CREATE DATABASE.
+pub(super) async fn definition(cluster: &Cluster) -> anyhow::Result<String> {
+    Ok(cluster.sql().query("SHOW CREATE DATABASE shop").await?.remove(0).get("Create Database").to_owned())
+}
+
+pub(super) async fn is_writable(cluster: &Cluster) -> anyhow::Result<bool> {
+    let mut sql = cluster.sql();
+    let statement = "ALTER TABLE shop.sales MODIFY COMMENT \"probe\"";
+    if sql.run(statement).await.is_ok() {
+        return Ok(true);
+    }
+    let error = sql.error(statement).await?;
+    ensure!(error.code == READ_ONLY, "{error}");
+    Ok(false)
+}
+
+/// Waits until the newest BACKUP or RESTORE is in a state.
+pub(super) async fn job_reaches(cluster: &Cluster, kind: &str, state: &str) -> Outcome {
+    eventually(&format!("a {kind} reaches {state}"), LIMIT, || async {
+        let job = cluster.sql().query(&format!("SHOW {kind} FROM shop")).await?.pop().context("no job")?;
+        ensure!(job.get("State") == state, "{}", job.get("State"));
+        Ok(())
+    })
+    .await
+}
