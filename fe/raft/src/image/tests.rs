@@ -262,6 +262,65 @@ fn images_of_rules_7_are_read() {
     assert_eq!((state.schedules, state.repository_health), (sample.schedules, sample.repository_health));
 }
 
+/// The sample with what rules 8 add: a standby with a copied and a pending label, a mirror restore, and copied accounts.
+fn sample_of_rules_8() -> State {
+    use coffer_fe_meta::catalog::database::{STANDBY, STANDBY_OWNER};
+    use coffer_fe_meta::catalog::job::{RestoreOptions, RestoredBytes, TransferPlan};
+    use coffer_fe_meta::command::{NewRestore, RestoreStep::*};
+    use coffer_fe_meta::definition::{DatabaseChange, Definition};
+    use coffer_proto::ids::{JobId, TabletId};
+    let mut state = State { rules: feature_version::STANDBY, ..sample() };
+    let (db, backend) = (state.database("empty").unwrap().id, *state.backends.keys().next().unwrap());
+    created(&mut state, &Command::CreateTable(table(db, backend)));
+    let owner = BTreeMap::from([(STANDBY_OWNER.to_owned(), "o".to_owned())]);
+    let properties = owner.clone().into_iter().chain([(STANDBY.to_owned(), "true".to_owned())]).collect();
+    let add = |label: &str| {
+        let change = DatabaseChange::AddLabels(vec![label.to_owned()]);
+        Command::Define(Definition::AlterDatabaseIf { db, expected: owner.clone(), change })
+    };
+    for command in [Command::Define(Definition::SetDatabase { db, properties }), add("copied")] {
+        apply(&mut state, &command).into_result().unwrap();
+    }
+    let donors = BTreeMap::from([(TabletId(1), vec![TabletId(2)])]);
+    let transfer = TransferPlan { donors, pack_prefix: "ab".to_owned(), source_cluster: 7, ..TransferPlan::default() };
+    let restore = NewRestore {
+        db,
+        label: "s".to_owned(),
+        timestamp: "2024-01-01-00-00-00".to_owned(),
+        repository: state.repository("r").unwrap().id,
+        objects: String::new(),
+        properties: owner.clone(),
+        timeout_s: 600,
+        targets: Vec::new(),
+        views: Vec::new(),
+        manifests: Vec::new(),
+        bytes: 6,
+        files: 1,
+        shares: Vec::new(),
+        now_ms: 500,
+        options: RestoreOptions { mirror: true, purge: true, transfer: Some(transfer), ..RestoreOptions::default() },
+        warnings: Vec::new(),
+    };
+    let job = JobId(created(&mut state, &Command::CreateRestore(restore)));
+    for to in [Snapshoting, Download, Downloading, Commit, Committing] {
+        let from = state.restores[&job].state.name().to_owned();
+        apply(&mut state, &Command::AdvanceRestore { job, from, to, now_ms: 600 }).into_result().unwrap();
+    }
+    apply(&mut state, &add("pending")).into_result().unwrap();
+    let job = state.restores.get_mut(&job).unwrap();
+    job.restored.insert(0, RestoredBytes { downloaded: 1, peer_copied: 2, reused: 3 });
+    assert_eq!((job.purged.len(), state.transactions.len()), (1, 2));
+    state.users.get_mut("u").unwrap().copied_from = Some("other".to_owned());
+    state.roles.entry("copy".to_owned()).or_default().copied_from = Some("other".to_owned());
+    state
+}
+
+#[test]
+fn images_of_rules_8_are_read() {
+    let golden = include_bytes!("../golden/image-rules-8.bin");
+    assert_eq!(read_back(golden).unwrap().1, sample_of_rules_8());
+}
+
 #[test]
 fn builds_that_know_no_rules_refuse_a_state_that_follows_them() {
     let ruled = State { rules: feature_version::KNOWN, ..sample() };
@@ -309,6 +368,6 @@ fn a_section_that_was_taken_out_or_put_elsewhere_is_noticed() {
 #[ignore = "writes the golden file anew, for a new version of the format"]
 fn write_golden() {
     let mut bytes = Vec::new();
-    write(&mut bytes, &meta(), &sample_of_rules_7()).unwrap();
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-7.bin"), bytes).unwrap();
+    write(&mut bytes, &meta(), &sample_of_rules_8()).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-8.bin"), bytes).unwrap();
 }
