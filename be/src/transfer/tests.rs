@@ -517,11 +517,15 @@ async fn an_upload_is_not_done_when_something_went_after_it_was_stored() {
         let backend = Backend::new().await;
         backend.load_three();
         backend.make(&ALL).await;
-        // It goes once the last object was seen to be stored.
-        let stored = AtomicBool::new(false);
+        // It goes once the last object is stored.
+        let (stored, repo) = (AtomicBool::new(false), backend.repo());
         let faulty = Faulty::new(backend.store(), move |call| {
-            let is_last = call.operation == "stat" && call.path.contains("__manifest_");
-            (stored.fetch_or(is_last, Ordering::SeqCst) && call.path.contains(kind)).then(|| Error::not_found("gone"))
+            let is_last = call.operation == "put" && call.path.contains("__manifest_");
+            if stored.fetch_or(is_last, Ordering::SeqCst) {
+                let lost = files_below(&repo).into_iter().filter(|path| path.display().to_string().contains(kind));
+                lost.for_each(|path| std::fs::remove_file(path).unwrap());
+            }
+            None
         });
         let repository = Repository::open(Arc::new(faulty), NAME).await.unwrap();
         let error = upload::upload(&backend.ctx, repository, backend.upload_work(&[10, 11, 12])).await.unwrap_err();

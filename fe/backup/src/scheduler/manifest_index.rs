@@ -38,14 +38,17 @@ pub(crate) struct Index {
     damage: Option<Error>,
 }
 
+/// The index of one job, once it has been read.
+type Cell = Arc<OnceCell<Arc<Index>>>;
+
 /// The contents of the snapshots that running restores read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contents {
-    jobs: Arc<Mutex<HashMap<JobId, Arc<OnceCell<Arc<Index>>>>>>,
+    jobs: Arc<Mutex<HashMap<JobId, Cell>>>,
 }
 
 impl Contents {
-    fn cell(&self, job: JobId) -> Arc<OnceCell<Arc<Index>>> {
+    fn cell(&self, job: JobId) -> Cell {
         // Nothing panics while it holds the lock.
         Arc::clone(self.jobs.lock().unwrap_or_else(PoisonError::into_inner).entry(job).or_default())
     }
