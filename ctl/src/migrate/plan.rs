@@ -122,8 +122,8 @@ pub(super) fn for_standby(request: &Request, from: &Side, to: &Side, exists: boo
     let mut plan = assess(request, &from, &to);
     if !exists && !tables.is_empty() {
         plan.objections.push(format!(
-            "database {0} has tables at the target and is not a standby. To have all of them replaced, run there: ALTER \
-             DATABASE `{0}` SET PROPERTIES (\"standby\" = \"true\")",
+            "database {0} has tables at the target and is not a standby. If it was promoted or cut over, it may hold newer writes than \
+             the source. To have all its tables erased and replaced, run there: ALTER DATABASE `{0}` SET PROPERTIES (\"standby\" = \"true\")",
             request.database
         ));
     }

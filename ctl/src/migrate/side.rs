@@ -47,8 +47,12 @@ impl Cluster {
         }
     }
 
-    pub(super) async fn cluster_id(&mut self) -> Result<String> {
-        Ok(self.query("SHOW FRONTENDS").await?.first().map(|row| row.get("ClusterId").to_owned()).unwrap_or_default())
+    /// The ids of the cluster and of its database of this name. They change when either is created again.
+    pub(super) async fn identity(&mut self, database: &str) -> Result<String> {
+        let (frontends, databases) = (self.query("SHOW FRONTENDS").await?, self.query("SHOW PROC \"/jobs\"").await?);
+        let cluster = frontends.first().map_or("", |row| row.get("ClusterId"));
+        let id = databases.iter().find(|row| row.get("DbName") == database).map_or("", |row| row.get("DbId"));
+        Ok(format!("{cluster}/{id}"))
     }
 
     pub(super) async fn drop_snapshot(&mut self, repository: &str, label: &str) -> Result<()> {

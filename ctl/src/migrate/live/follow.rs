@@ -1,11 +1,11 @@
 //! `--follow`: repeats passes and shows the lag, until it is stopped or the standby is opened.
 
 use super::link::{Link, inspect};
-use super::marks::{self, Obstacle, SOURCE};
+use super::marks::{self, Obstacle};
 use super::pass::Pass;
 use super::recovery_point::RecoveryPoint;
 use crate::cli::{MigrateArgs, Output};
-use crate::migrate::database::{Properties, get};
+use crate::migrate::database::Properties;
 use crate::migrate::left_behind;
 use crate::migrate::side::refusal;
 use crate::{interrupt, screen};
@@ -78,7 +78,7 @@ async fn follow(link: &mut Link, display: &mut Display, interval: Duration) -> R
 /// One pass and its cleanup. Returns whether it succeeded.
 async fn attempt(link: &mut Link, display: &mut Display, prune: bool) -> bool {
     let passed = {
-        let mut work = std::pin::pin!(checked_pass(link, get(&display.standby, SOURCE)));
+        let mut work = std::pin::pin!(pass_with_accounts(link));
         loop {
             match tokio::time::timeout(STATUS_EVERY, &mut work).await {
                 Ok(passed) => break passed,
@@ -102,14 +102,7 @@ async fn attempt(link: &mut Link, display: &mut Display, prune: bool) -> bool {
     succeeded
 }
 
-/// A cluster that was rebuilt at the source's address must not overwrite the standby, which may be the only copy left.
-async fn checked_pass(link: &mut Link, source_cluster: &str) -> Result<Pass> {
-    if link.source.cluster_id().await? != source_cluster {
-        return Err(Error::conflict(format!(
-            "{} is no longer the cluster that the standby follows; if that one is lost, use --promote",
-            link.request.from
-        )));
-    }
+async fn pass_with_accounts(link: &mut Link) -> Result<Pass> {
     let pass = link.pass().await?;
     link.copy_accounts().await?;
     Ok(pass)

@@ -36,7 +36,7 @@ pub(super) struct Link {
 /// The result of the checks.
 pub(super) struct Checked {
     pub(super) plan: Plan,
-    source_cluster: String,
+    identity: String,
     target: Properties,
 }
 
@@ -55,10 +55,12 @@ impl Link {
         let (from, to) =
             (source.look(name, &request.repository).await?, target.look(name, &request.to_repository).await?);
         let (here, there) = (source.properties(name).await?, target.properties(name).await?);
+        let identity = source.identity(name).await?;
         let mut plan = plan::for_standby(request, &from, &to, is_on(&there, STANDBY));
-        if is_on(&there, STANDBY) && is_followed(&there) && get(&there, SOURCE) != from.cluster_id {
+        if is_on(&there, STANDBY) && is_followed(&there) && get(&there, SOURCE) != identity {
             plan.objections.push(format!(
-                "the target is the standby of another cluster. To have it replaced, run there: ALTER DATABASE `{name}` SET \
+                "the target is the standby of another cluster, or of a database that was dropped since, and may be its only copy. \
+                 To have it erased and replaced, run there: ALTER DATABASE `{name}` SET \
                  PROPERTIES (\"{SOURCE}\" = \"\")"
             ));
         }
@@ -82,7 +84,7 @@ impl Link {
             Role::Cutover => "verify, make the source read-only, copy and verify the rest, open the target".to_owned(),
         });
         screen::complain(&report::plan_with(&plan, request, &steps));
-        Ok(Checked { plan, source_cluster: from.cluster_id, target: there })
+        Ok(Checked { plan, identity, target: there })
     }
 
     /// Runs the checks once, and makes the target a standby of the source unless it is one.
@@ -90,14 +92,14 @@ impl Link {
         if self.is_prepared {
             return Ok(());
         }
-        let Checked { plan, source_cluster, target } = self.plan().await.map_err(refusal)?;
+        let Checked { plan, identity, target } = self.plan().await.map_err(refusal)?;
         if !plan.objections.is_empty() {
             return Err(Error::invalid(format!("the migration cannot start: {}", plan.objections.join("; "))));
         }
         let name = &self.request.database;
         if !(is_on(&target, STANDBY) && is_followed(&target)) {
             self.target.query(&format!("CREATE DATABASE IF NOT EXISTS `{name}`")).await?;
-            alter(&mut self.target, name, &marks::adopt(&target, &source_cluster, &random_id())).await?;
+            alter(&mut self.target, name, &marks::adopt(&target, &identity, &random_id())).await?;
         }
         if !is_on(&target, STANDBY) && !self.target.query(&format!("SHOW TABLES FROM `{name}`")).await?.is_empty() {
             let undo = Change::new(&target, &[], &[(STANDBY, ""), (MIGRATION, ""), (SOURCE, "")]);

@@ -1,10 +1,12 @@
 //! The database properties in which a migration keeps its state, and the conditional changes to them. Pure.
 
-use crate::migrate::database::{self, Properties, READ_ONLY, STANDBY, STANDBY_OWNER, get, is_on, of};
+use crate::migrate::database::{
+    self, Properties, READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP, get, is_on, of,
+};
 
 /// On the target: the migration's id, which is part of the label of each of its snapshots.
 pub(super) const MIGRATION: &str = "cofferctl.migration";
-/// On the target: the source's cluster id.
+/// On the target: the ids of the source's cluster and database.
 pub(super) const SOURCE: &str = "cofferctl.source";
 /// On the target: the source's labels below this position have been sent.
 pub(super) const LABELS: &str = "cofferctl.labels";
@@ -16,7 +18,7 @@ pub(super) const BY_PROMOTION: &str = "promotion";
 pub(super) const CUTOVER: &str = "cofferctl.cutover";
 /// On the source, during a pause: it was read-only before, and stays so after a rollback.
 const WAS_READ_ONLY: &str = "cofferctl.was_read_only";
-/// On the source: the migration that its cutover was committed to.
+/// On the source: the migration that its cutover was committed to. The cluster removes it when the source becomes writable.
 pub(super) const MOVED_TO: &str = "cofferctl.moved_to";
 
 /// A compare-and-set of database properties. An empty value stands for a property that is not set.
@@ -72,8 +74,13 @@ impl Phase {
 /// The source's phase, and the run that set it. Making the source writable by hand aborts a cutover.
 pub(super) fn phase(source: &Properties) -> (Phase, &str) {
     let (word, run) = get(source, CUTOVER).split_once(' ').unwrap_or_default();
+    let holds = |phase: &Phase| match phase {
+        Phase::Paused => is_on(source, READ_ONLY),
+        Phase::Committed => is_on(source, READ_ONLY) && source.contains_key(MOVED_TO),
+        Phase::Ready | Phase::Aborted => true,
+    };
     let phase = [Phase::Ready, Phase::Paused, Phase::Committed].into_iter().find(|phase| phase.word() == word);
-    (phase.filter(|phase| *phase == Phase::Ready || is_on(source, READ_ONLY)).unwrap_or(Phase::Aborted), run)
+    (phase.filter(holds).unwrap_or(Phase::Aborted), run)
 }
 
 /// Ends a pause if there is one, and fences off the statements of earlier runs. `to` is `Ready` or `Aborted`.
@@ -98,9 +105,10 @@ pub(super) fn commit(source: &Properties, target: &Properties, run: &str) -> Cha
 }
 
 /// Makes a database the standby of a cluster. It may have been the source or the target of an earlier migration.
-pub(super) fn adopt(target: &Properties, source_cluster: &str, migration: &str) -> Change {
-    let mut set = vec![(STANDBY, "true"), (MIGRATION, migration), (SOURCE, source_cluster)];
+pub(super) fn adopt(target: &Properties, source: &str, migration: &str) -> Change {
+    let mut set = vec![(STANDBY, "true"), (MIGRATION, migration), (SOURCE, source)];
     set.extend([READ_ONLY, STANDBY_OWNER, LABELS, OPENED, CUTOVER, WAS_READ_ONLY, MOVED_TO].map(|key| (key, "")));
+    set.extend([(STANDBY_SNAPSHOT, ""), (STANDBY_TIMESTAMP, "")]);
     Change::new(target, &[STANDBY, MIGRATION, OPENED], &set)
 }
 
@@ -111,7 +119,7 @@ pub(super) fn open(target: &Properties, by: &str) -> Change {
 
 /// Whether the target was a standby and now takes writes.
 pub(super) fn is_opened(target: &Properties) -> bool {
-    target.contains_key(MIGRATION) && !is_on(target, STANDBY)
+    target.contains_key(MIGRATION) && !is_on(target, STANDBY) && !is_on(target, READ_ONLY)
 }
 
 /// Sets the only owner whose restores the standby accepts; empty for none.

@@ -2,10 +2,10 @@
 
 use super::labels;
 use super::link::{Link, alter, random_id};
-use super::marks::{self, Change, LABELS, MIGRATION, Obstacle};
+use super::marks::{self, Change, LABELS, MIGRATION, Obstacle, SOURCE};
 use crate::migrate::accounts;
 use crate::migrate::database::{self, Properties, STANDBY_OWNER, get};
-use crate::migrate::plan::size;
+use crate::migrate::plan::{Request, size};
 use crate::migrate::progress::Moved;
 use crate::migrate::side::Cluster;
 use crate::screen;
@@ -47,8 +47,10 @@ impl Link {
         let standby = self.claim_standby().await?;
         wait_until_idle(&mut self.target, &name).await?;
         wait_until_idle(&mut self.source, &name).await?;
+        self.check_source(&standby).await?;
         self.latest = self.new_label(&standby);
         let backup = self.back_up().await?;
+        self.check_source(&standby).await?;
         let position = backup.number("JobId")?;
         let labels = labels::send(self, &standby, position).await?;
         let restore = self.restore(get(&standby, STANDBY_OWNER)).await?;
@@ -75,6 +77,18 @@ impl Link {
             self.accounts = Some(accounts::copy(&mut self.source, &mut self.target, &self.request, &label).await?);
         }
         Ok(())
+    }
+
+    /// A cluster or database that was created again must not overwrite the standby, which may be the only copy left.
+    async fn check_source(&mut self, standby: &Properties) -> Result<()> {
+        let Request { database, from, .. } = &self.request;
+        if self.source.identity(database).await? == get(standby, SOURCE) {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "{database} at {from} is no longer the database that the standby follows: it or its cluster was dropped or \
+             created again. The standby is unchanged; RECOVER the database, or use --promote"
+        )))
     }
 
     /// Becomes the standby's owner, and returns its properties.

@@ -1,11 +1,11 @@
 //! `--promote`: opens a standby whose source is lost, and reports its recovery point.
 
 use super::link::{alter, inspect, random_id};
-use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, Phase, Role};
+use super::marks::{self, BY_PROMOTION, CUTOVER, Change, Claim, MIGRATION, MOVED_TO, Phase, Role};
 use super::pass::wait_until_idle;
 use super::recovery_point::RecoveryPoint;
 use crate::cli::MigrateArgs;
-use crate::migrate::database::{Properties, READ_ONLY, STANDBY, is_on};
+use crate::migrate::database::{Properties, READ_ONLY, STANDBY, get, is_on};
 use crate::migrate::report;
 use crate::migrate::side::{Cluster, refusal};
 use crate::screen;
@@ -33,7 +33,7 @@ pub(in crate::migrate) async fn run(
     let mut point = recovery_point(&standby, name)?;
     if is_standby {
         if let Some(mut source) = source {
-            check_source(&mut source, name, args.dry_run).await?;
+            check_source(&mut source, name, &standby, args.dry_run).await?;
         }
         if !args.dry_run {
             open(&mut target, name, &standby).await?;
@@ -65,7 +65,7 @@ fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
 }
 
 /// A source that answers must be read-only, and must stay so if a cutover has paused it.
-async fn check_source(source: &mut Cluster, name: &str, dry_run: bool) -> Result<()> {
+async fn check_source(source: &mut Cluster, name: &str, standby: &Properties, dry_run: bool) -> Result<()> {
     let properties = match inspect(source, name).await {
         Ok(properties) => properties,
         Err(error) if error.kind() == ErrorKind::Denied => return Err(refusal(error)),
@@ -78,6 +78,12 @@ async fn check_source(source: &mut Cluster, name: &str, dry_run: bool) -> Result
         return Err(Error::invalid(format!(
             "cannot promote {name}: the source answers and is not read-only. Use --cutover, which loses nothing; or omit \
              --from if the source is beyond repair"
+        )));
+    }
+    if marks::phase(&properties).0 == Phase::Committed && get(&properties, MOVED_TO) != get(standby, MIGRATION) {
+        return Err(Error::invalid(format!(
+            "cannot promote {name}: the source was cut over to another cluster, which takes the writes now. If that cluster \
+             is lost too, omit --from"
         )));
     }
     if marks::phase(&properties).0 == Phase::Paused && !dry_run {

@@ -30,8 +30,11 @@ pub(super) fn change(state: &mut State, change: &AccountChange) -> Result<Outcom
     }
 }
 
+/// A user to change. A change made here detaches a copied account from its original, so that no later copy undoes it.
 fn user<'a>(state: &'a mut State, name: &AccountName, operation: &str) -> Result<&'a mut User> {
-    state.users.get_mut(&name.key()).ok_or_else(|| unknown(operation, &name.to_string()))
+    let user = state.users.get_mut(&name.key()).ok_or_else(|| unknown(operation, &name.to_string()))?;
+    user.copied_from = None;
+    Ok(user)
 }
 
 fn create_user(state: &mut State, name: &AccountName, digests: Digests, roles: &BTreeSet<String>) -> Result<Outcome> {
@@ -102,8 +105,9 @@ fn grants<'a>(state: &'a mut State, grantee: &Grantee, operation: &str) -> Resul
         Grantee::User(name) => user(state, name, operation).map(|user| &mut user.grants),
         Grantee::Role(role) => {
             changeable(role, operation)?;
-            let found = state.roles.get_mut(role).map(|role| &mut role.grants);
-            found.ok_or_else(|| unknown(operation, &format!("role '{role}'")))
+            let found = state.roles.get_mut(role).ok_or_else(|| unknown(operation, &format!("role '{role}'")))?;
+            found.copied_from = None;
+            Ok(&mut found.grants)
         }
     }
 }
@@ -179,7 +183,9 @@ mod tests {
             let digests = Digests { sha1: None, sha256: Some([1; 32]) };
             Command::Account(AccountChange::SetPassword { name: name(key), digests })
         };
+        sample.state.users.get_mut("eve").unwrap().copied_from = Some("another cluster".to_owned());
         sample.ok(&password("eve"));
+        assert_eq!(sample.state.users["eve"].copied_from, None, "a later copy would bring the old password back");
         assert_eq!(sample.state.users["eve"].digests().sha256, Some([1; 32]));
         assert_eq!(sample.state.users["eve@10.%"].digests().sha1, Some([7; 20]));
         sample.refuses(&password("bob"), ErrorKind::NotFound, "does not exist");

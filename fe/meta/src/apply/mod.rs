@@ -31,6 +31,7 @@ use crate::command::{Command, Outcome, RestoreStep};
 use crate::definition::Definition;
 use crate::error::Result;
 use crate::state::State;
+use coffer_proto::ids::JobId;
 
 /// Apply one command.
 pub fn apply(state: &mut State, command: &Command) -> Outcome {
@@ -111,13 +112,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         }
         Command::UploadDone { job, part, manifest } => job::upload_done(state, *job, *part, manifest),
         Command::CreateRestore(new) => restore::create(state, new),
-        Command::AdvanceRestore { job, from, to, now_ms } => {
-            let outcome = restore::advance(state, *job, (from, *to), *now_ms)?;
-            if *to == RestoreStep::Committing {
-                standby::after_switch(state, *job, *now_ms);
-            }
-            Ok(outcome)
-        }
+        Command::AdvanceRestore { job, from, to, now_ms } => advance_restore(state, *job, from, *to, *now_ms),
         Command::DownloadDone { job, parts, bytes } => restore::download_done(state, *job, parts, bytes),
         Command::DownloadAgain { job, done } => restore::download_again(state, *job, done),
         Command::MoveReplicas { job, from, to } => restore::move_replicas(state, *job, *from, to),
@@ -137,6 +132,14 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::Define(definition) => define(state, definition),
         Command::Group(commands) => Ok(Outcome::Group(commands.iter().map(|command| apply(state, command)).collect())),
     }
+}
+
+fn advance_restore(state: &mut State, job: JobId, from: &str, to: RestoreStep, now_ms: u64) -> Result<Outcome> {
+    let outcome = restore::advance(state, job, (from, to), now_ms)?;
+    if to == RestoreStep::Committing {
+        standby::after_switch(state, job, now_ms);
+    }
+    Ok(outcome)
 }
 
 fn define(state: &mut State, definition: &Definition) -> Result<Outcome> {

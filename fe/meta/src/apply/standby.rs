@@ -1,7 +1,7 @@
 //! Changes to the properties that close a database, and what a standby records with each restore.
 
 use super::catalog::{self, known_database, known_database_mut};
-use crate::catalog::database::{Database, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
+use crate::catalog::database::{Database, MOVED_TO, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
 use crate::catalog::job::RestoreState;
 use crate::catalog::transaction::{Transaction, TransactionState};
 use crate::command::Outcome;
@@ -50,6 +50,9 @@ pub(super) fn set_properties(state: &mut State, db: DbId, properties: &BTreeMap<
     if !after.is_standby() {
         after.pending_labels.clear();
     }
+    if !after.is_read_only() {
+        after.properties.remove(MOVED_TO);
+    }
     state.databases.insert(db, after);
     Ok(Outcome::Done)
 }
@@ -90,11 +93,13 @@ fn add_labels(state: &mut State, db: DbId, labels: &[String]) -> Result<Outcome>
 pub(super) fn after_switch(state: &mut State, job: JobId, now_ms: u64) {
     let Some(job) = state.restores.get(&job).filter(|_| state.rules >= feature_version::STANDBY) else { return };
     let Some(database) = state.databases.get_mut(&job.db).filter(|database| database.is_standby()) else { return };
-    database.properties.insert(STANDBY_SNAPSHOT.to_owned(), job.label.clone());
+    let is_first = database.properties.insert(STANDBY_SNAPSHOT.to_owned(), job.label.clone()).is_none();
     database.properties.insert(STANDBY_TIMESTAMP.to_owned(), job.timestamp.clone());
     let (db, labels) = (database.id, std::mem::take(&mut database.pending_labels));
-    // A label that arrives again starts a new retention period.
-    state.transactions.retain(|_, old| old.db != db || !labels.contains_key(&old.label) || !is_copied(old));
+    // The restore erased the rows of the database's own loads, and the first one those of an earlier source, so their labels
+    // must be free again. A label that arrives again starts a new retention period.
+    let stays = |old: &Transaction| is_copied(old) && !is_first && !labels.contains_key(&old.label);
+    state.transactions.retain(|_, old| old.db != db || !old.state.is_over() || stays(old));
     for label in labels.keys() {
         let id = TransactionId(state.take_id());
         state.transactions.insert(id, copied(id, db, label, now_ms));

@@ -57,11 +57,6 @@ impl BackupHistory {
         self.0.first()
     }
 
-    /// All records, newest first.
-    pub fn iter(&self) -> impl Iterator<Item = &PastBackup> {
-        self.0.iter()
-    }
-
     /// The backups that may be in a repository, newest first.
     pub fn in_repository(&self, repository: &Repository) -> Vec<PastBackup> {
         let folder = folder(repository);

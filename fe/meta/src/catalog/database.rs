@@ -17,6 +17,8 @@ pub const STANDBY_OWNER: &str = "standby_owner";
 pub const STANDBY_SNAPSHOT: &str = "standby_snapshot";
 /// The timestamp of that snapshot.
 pub const STANDBY_TIMESTAMP: &str = "standby_timestamp";
+/// Says that a cutover verified a copy of this read-only database. It is removed when the database becomes writable.
+pub(crate) const MOVED_TO: &str = "cofferctl.moved_to";
 /// `cofferctl migrate` keeps its state in properties with this prefix.
 const MIGRATION_PREFIX: &str = "cofferctl.";
 

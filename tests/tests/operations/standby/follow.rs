@@ -138,9 +138,7 @@ async fn promotion_opens_the_standby_with_exactly_the_loads_of_its_recovery_poin
     job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
     load(pair.source.frontend(), "late").must_succeed(csv(1, FIRST_ROWS, 10)).await?;
     let mut target = pair.target.sql();
-    let newest = async || {
-        Ok::<_, anyhow::Error>(pair.target.sql().query("SHOW RESTORE FROM shop").await?.pop().context("no job")?)
-    };
+    let newest = async || pair.target.sql().query("SHOW RESTORE FROM shop").await?.pop().context("no job");
     let cancelled = newest().await?.get("JobId").to_owned();
     target.run("CANCEL RESTORE FROM shop").await?;
     eventually("the next restore starts", LIMIT, || async {
@@ -198,5 +196,27 @@ async fn a_single_copy_carries_properties_and_accounts_and_is_not_overwritten_un
     pair.target.sql().run("ALTER DATABASE shop SET PROPERTIES (\"standby\" = \"true\")").await?;
     pair.run(&["--cutover"], 0).await?;
     assert!(is_writable(&pair.target).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_database_that_is_created_again_does_not_overwrite_the_standby() -> Outcome {
+    let pair = Pair::local().await?;
+    let _follower = pair.follow(&[])?;
+    pair.next_pass().await?;
+    let (before, mut source) = (contents(&pair.target).await?, pair.source.sql());
+    eventually("the database is dropped between two backups", LIMIT, || async {
+        pair.source.sql().run("DROP DATABASE shop FORCE").await
+    })
+    .await?;
+    source.run("CREATE DATABASE shop").await?;
+    assert!(pair.run(&["--cutover"], 2).await?.contains("dropped since"));
+    eventually("a pass is refused", LIMIT, || async {
+        let status = pair.file("status.json")?;
+        ensure!(status["error"].to_string().contains("no longer the database"), "{status}");
+        Ok(())
+    })
+    .await?;
+    assert_eq!(contents(&pair.target).await?, before);
     Ok(())
 }

@@ -119,7 +119,11 @@ impl Cutover {
             ),
             (phase, run) if run == self.run => self.advance(phase, source, facts),
             _ if self.stage > Stage::Starting => unfinished("another run of --cutover has taken over"),
-            _ => Step::Resume(marks::resume(source, Phase::Ready, &self.run)),
+            (phase, _) => match &facts.target {
+                // The target may have been promoted since an earlier run paused the source.
+                Err(error) if phase == Phase::Paused => self.wait(error.message()),
+                _ => Step::Resume(marks::resume(source, Phase::Ready, &self.run)),
+            },
         }
     }
 

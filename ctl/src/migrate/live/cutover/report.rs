@@ -66,13 +66,13 @@ impl<'a> Report<'a> {
         let (reason, partitions) = (self.reason.unwrap_or_default(), last.map_or(0, |last| last.verified.partitions));
         lines.push(match self.result {
             Verdict::CutOver => format!(
-                "CUT OVER: all {partitions} partitions are equal. The target takes writes; the source stays read-only"
+                "CUT OVER: all partitions are equal ({partitions} compared). The target takes writes; the source stays read-only"
             ),
             Verdict::AlreadyCutOver => {
                 "CUT OVER: an earlier run verified the target. It takes writes; the source stays read-only".to_owned()
             }
             Verdict::RolledBack => {
-                format!("ROLLED BACK: {reason}. The source is as before, and the target is still a standby")
+                format!("ROLLED BACK: {reason}. The source is as before, and this run did not open the target")
             }
             Verdict::Unfinished => format!("UNFINISHED: {reason}"),
         });

@@ -1,5 +1,5 @@
 use crate::apply::fixtures::Sample;
-use crate::catalog::database::{READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
+use crate::catalog::database::{MOVED_TO, READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
 use crate::catalog::view::View;
 use crate::command::{Command, NewRestore, RestoreStep};
 use crate::definition::{DatabaseChange, Definition, NewView, TableChange};
@@ -191,4 +191,33 @@ fn labels_take_effect_with_their_restore_and_not_without_it() {
     sample.begin("lost");
     assert!(sample.state.databases[&sample.db].pending_labels.is_empty());
     sample.refuses(&add_label(&sample, "l"), ErrorKind::Conflict, "is not a standby");
+}
+
+#[test]
+fn a_standby_forgets_the_labels_of_rows_that_its_restores_erased() {
+    let mut sample = Sample::new();
+    let own = sample.begin("own");
+    sample.ok(&commit(&sample, own));
+    sample.ok(&Command::MakeVisible { transaction: own, now_ms: 30 });
+    for source in ["first", "second"] {
+        sample.ok(&set(&sample, &[(STANDBY, "true"), (STANDBY_OWNER, "me"), (STANDBY_SNAPSHOT, "")]));
+        sample.ok(&add_label(&sample, source));
+        for _ in 0..2 {
+            let job = JobId(sample.create(&restore(&sample, &[(STANDBY_OWNER, "me")])));
+            finish(&mut sample, job);
+            assert_eq!(sample.state.transactions.values().map(|one| &one.label).collect::<Vec<_>>(), [source]);
+        }
+    }
+}
+
+#[test]
+fn a_database_that_was_writable_again_no_longer_counts_as_moved() {
+    let mut sample = Sample::new();
+    let is_moved = |sample: &Sample| sample.state.databases[&sample.db].properties.contains_key(MOVED_TO);
+    sample.ok(&set(&sample, &[(READ_ONLY, "true"), (MOVED_TO, "migration")]));
+    assert!(is_moved(&sample));
+    for value in ["false", "true"] {
+        sample.ok(&set(&sample, &[(READ_ONLY, value)]));
+        assert!(!is_moved(&sample));
+    }
 }

@@ -284,11 +284,14 @@ fn paused(source: Properties) -> World {
 }
 
 #[test]
-fn a_pause_is_ended_without_the_target_and_keeps_an_earlier_read_only() {
+fn the_pause_of_a_dead_run_ends_only_once_the_target_is_seen_and_keeps_an_earlier_read_only() {
     for before in [Properties::new(), of(&[(READ_ONLY, "true")])] {
         let mut world = paused(before.clone());
         let facts = Facts { source: Ok(world.source.clone()), target: Err(Error::unavailable("down")), overdue: false };
-        let Step::Resume(change) = Cutover::new("new".to_owned()).next(&facts) else { panic!("no resume") };
+        let mut machine = Cutover::new("new".to_owned());
+        assert_eq!(machine.next(&facts), Step::Wait);
+        let facts = Facts { target: Ok(world.target.clone()), ..facts };
+        let Step::Resume(change) = machine.next(&facts) else { panic!("no resume") };
         apply(&mut world.source, &change).unwrap();
         assert_eq!(world.source.get(READ_ONLY), before.get(READ_ONLY));
     }
