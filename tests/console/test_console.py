@@ -300,6 +300,8 @@ class Console(unittest.TestCase):
         self.press("Log out")
         self.assertIn("Access denied", self.browser.find_element(By.CSS_SELECTOR, "[role=status]").text)
         self.assertEqual(self.sql("SHOW BACKUP SCHEDULES")[0][4], "ACTIVE")
+        self.sql("DROP USER reader")
+        self.see("Log in to Coffer")
 
 
 if __name__ == "__main__":

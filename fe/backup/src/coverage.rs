@@ -1,16 +1,21 @@
 //! Decides how well each database is protected by backups. Pure.
 
 use crate::schedule::timing;
+use coffer_fe_meta::catalog::backup_history::PastBackup;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::BackupState;
-use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::catalog::schedule::{Schedule, Selection};
+use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::state::State;
-use coffer_proto::ids::RepositoryId;
+use coffer_proto::ids::{PartitionId, RepositoryId};
 use coffer_repo::Listed;
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Backups per database that are looked for in their repositories.
 const MAX_CANDIDATES: usize = 8;
+/// Tables that one finding names.
+const MAX_NAMED_TABLES: usize = 5;
 /// Without an active schedule, a backup is overdue at this age.
 const UNSCHEDULED_MAX_AGE_MS: u64 = 36 * 3_600_000;
 /// A scheduled run may always be this late.
@@ -28,7 +33,7 @@ pub enum Status {
     Overdue,
     /// The repository cannot be read.
     Unknown,
-    /// The last attempt failed, or the repository has other damaged snapshots.
+    /// The last attempt failed, tables are left out, or the repository has other damaged snapshots.
     Warning,
     /// None of the above.
     Ok,
@@ -73,15 +78,23 @@ pub struct Newest {
     pub listed: Result<Listed, String>,
 }
 
+/// The recorded backups in repositories that exist, including those that were dropped and created again.
+fn history<'a>(state: &'a State, database: &Database) -> impl Iterator<Item = PastBackup> + use<'a> {
+    state.backup_history.get(&database.id).into_iter().flat_map(|history| {
+        state.repositories.values().flat_map(|repository| {
+            history.in_repository(repository).into_iter().map(|past| PastBackup { repository: repository.id, ..past })
+        })
+    })
+}
+
 /// The recent backups of a database in repositories that still exist, newest first.
 pub fn candidates(state: &State, database: &Database) -> Vec<Candidate> {
-    let history = state.backup_history.get(&database.id).into_iter().flat_map(|history| history.iter());
-    let mut all: Vec<Candidate> = history
-        .map(|past| Candidate {
-            finished_ms: past.finished_ms,
-            repository: past.repository,
-            label: past.label.clone(),
-            timestamp: past.timestamp.clone(),
+    let mut all: Vec<Candidate> = history(state, database)
+        .map(|PastBackup { finished_ms, repository, label, timestamp, .. }| Candidate {
+            finished_ms,
+            repository,
+            label,
+            timestamp,
         })
         .collect();
     // Backups by Coffer 0.1.0 are only in the job list.
@@ -114,6 +127,10 @@ pub fn findings(state: &State, database: &Database, newest: Option<&Newest>, now
         None => found.push((Status::Unprotected, "No recent backup by this cluster is in a repository".to_owned())),
         Some(newest) => {
             found.extend(integrity(state, newest));
+            found.extend(missing_tables(state, database));
+            let summary = newest.listed.as_ref().ok().and_then(|listed| listed.summary.as_ref());
+            let former_name = summary.map(|summary| &summary.database).filter(|name| **name != database.name);
+            found.extend(former_name.map(|name| (Status::Ok, format!("Backed up under its former name {name}"))));
             found.extend(lateness(state, database, newest.backup.finished_ms, now_ms));
         }
     }
@@ -131,7 +148,7 @@ fn failures(state: &State, database: &Database) -> Vec<(Status, String)> {
             found.push((Status::Ok, format!("Schedule {name} is paused")));
         }
     }
-    let last = state.backups.values().filter(|job| job.db == database.id && job.state.is_over()).last();
+    let last = state.backups.values().rfind(|job| job.db == database.id && job.state.is_over());
     if let Some((job, error)) = last.and_then(|job| Some((job, job.error.as_ref()?)))
         && !found.iter().any(|(status, _)| *status == Status::Warning)
     {
@@ -143,7 +160,12 @@ fn failures(state: &State, database: &Database) -> Vec<(Status, String)> {
 fn integrity(state: &State, newest: &Newest) -> Option<(Status, String)> {
     let listed = match &newest.listed {
         Ok(listed) => listed,
-        Err(error) => return Some((Status::Unknown, format!("The repository cannot be read: {error}"))),
+        Err(error) => {
+            return Some((
+                Status::Unknown,
+                format!("The repository cannot be read; see SHOW REPOSITORIES and SHOW BROKER. {error}"),
+            ));
+        }
     };
     let damage = listed.damage.as_ref().map(ToString::to_string);
     if let Some(damage) = damage.as_deref().or(listed.health.damage()) {
@@ -153,10 +175,45 @@ fn integrity(state: &State, newest: &Newest) -> Option<(Status, String)> {
     if others > 0 {
         return Some((Status::Warning, format!("Damaged snapshots at the repository's last verification: {others}")));
     }
-    // A schedule leaves tables out on purpose.
-    let summary = listed.summary.as_ref().filter(|summary| summary.partial)?;
-    let status = if summary.schedule.is_some() { Status::Ok } else { Status::Warning };
-    Some((status, "The newest backup holds only part of the database".to_owned()))
+    // What a schedule leaves out is judged by `missing_tables`.
+    listed.summary.as_ref().filter(|summary| summary.partial && summary.schedule.is_none())?;
+    Some((Status::Warning, "The newest backup holds only part of the database".to_owned()))
+}
+
+/// The tables with rows of which no partition is in a backup.
+fn missing_tables(state: &State, database: &Database) -> Vec<(Status, String)> {
+    // Coffer 0.1.0 recorded no history.
+    if history(state, database).next().is_none() {
+        return Vec::new();
+    }
+    let saved: BTreeSet<PartitionId> = history(state, database).flat_map(|past| past.versions.into_keys()).collect();
+    let mut missing: BTreeMap<(Status, &str), Vec<&str>> = BTreeMap::new();
+    for table in database.tables.values() {
+        let has_rows = table.partitions.values().any(|partition| partition.visible_version > FIRST_VERSION);
+        if !has_rows || table.partitions.values().any(|partition| saved.contains(&partition.id)) {
+            continue;
+        }
+        let selections = || schedules(state, database).filter(|one| !one.paused).map(|one| &one.spec.selection);
+        let names = |selection: &Selection| selection.named.iter().any(|(name, _)| *name == table.name);
+        let takes = |selection: &Selection| match selection.exclude {
+            true => !names(selection),
+            false => selection.all_tables || names(selection) || *selection == Selection::default(),
+        };
+        let finding = if selections().any(takes) {
+            (Status::Ok, "New tables that wait for the next run")
+        } else if selections().any(|selection| selection.exclude) {
+            (Status::Ok, "Tables that the schedule excludes")
+        } else {
+            (Status::Warning, "Tables not backed up since they were created, truncated or restored")
+        };
+        missing.entry(finding).or_default().push(&table.name);
+    }
+    let describe = |((status, what), mut tables): ((Status, &str), Vec<&str>)| {
+        let others = tables.split_off(tables.len().min(MAX_NAMED_TABLES)).len();
+        let more = if others > 0 { format!(" and {others} more") } else { String::new() };
+        (status, format!("{what}: {}{more}", tables.join(", ")))
+    };
+    missing.into_iter().map(describe).collect()
 }
 
 /// A scheduled backup is overdue halfway between the first slot that it missed and the next one.
@@ -181,7 +238,7 @@ fn lateness(state: &State, database: &Database, finished_ms: u64, now_ms: u64) -
 mod tests {
     use super::*;
     use crate::simulation::World;
-    use coffer_fe_meta::catalog::schedule::{ScheduleSpec, Selection, Timing};
+    use coffer_fe_meta::catalog::schedule::{ScheduleSpec, Timing};
     use coffer_repo::{SnapshotEntry, SnapshotStatus};
 
     const HOUR: u64 = 3_600_000;
@@ -205,6 +262,69 @@ mod tests {
         found.first().map_or(Status::Ok, |(status, _)| *status)
     }
 
+    fn with_schedule(state: &State, newest: &Newest, unit: &str, paused: bool, selection: Selection) -> State {
+        let (name, ms) = ("s".to_owned(), newest.backup.finished_ms);
+        let spec = ScheduleSpec {
+            name: name.clone(),
+            database: None,
+            repository: newest.backup.repository,
+            selection,
+            timing: Timing::Every { count: 1, unit: unit.to_owned() },
+            properties: Default::default(),
+        };
+        let schedule = Schedule {
+            id: name.clone(),
+            spec,
+            created_ms: ms,
+            paused,
+            origin_ms: ms,
+            cursor_ms: ms,
+            revision: 0,
+            sequence: 0,
+            targets: Default::default(),
+            retention_error: None,
+            rotation: Default::default(),
+            verify_error: None,
+        };
+        let mut state = state.clone();
+        state.schedules.insert(name, schedule);
+        state
+    }
+
+    #[test]
+    fn a_table_in_no_backup_is_a_warning_unless_a_schedule_takes_or_excludes_it() {
+        let (mut state, newest) = backed_up();
+        let mut changed = database(&state).clone();
+        let mut table = changed.tables.values().next().unwrap().clone();
+        (table.id.0, table.name) = (9_999, "fresh".to_owned());
+        for partition in table.partitions.values_mut() {
+            partition.id.0 += 9_999;
+        }
+        changed.tables.insert(table.id, table);
+        state.databases.insert(changed.id, changed);
+        let [(_, text)] = findings(&state, database(&state), Some(&newest), 0).try_into().unwrap();
+        assert!(text.ends_with(": fresh") && status(&state, &newest, 0) == Status::Warning, "{text}");
+        for (exclude, name, expected) in [
+            (false, "other", Status::Warning),
+            (false, "fresh", Status::Ok),
+            (true, "fresh", Status::Ok),
+            (true, "other", Status::Ok),
+        ] {
+            let selection = Selection { exclude, named: vec![(name.to_owned(), Vec::new())], ..Selection::default() };
+            assert_eq!(status(&with_schedule(&state, &newest, "DAY", false, selection), &newest, 0), expected);
+        }
+    }
+
+    #[test]
+    fn a_repository_that_is_created_again_keeps_its_backups() {
+        let (mut state, newest) = backed_up();
+        let mut again = state.repositories[&newest.backup.repository].clone();
+        again.id.0 += 9_999;
+        state.repositories = Default::default();
+        state.repositories.insert(again.id, again.clone());
+        assert_eq!(candidates(&state, database(&state)), [Candidate { repository: again.id, ..newest.backup }]);
+    }
+
     #[test]
     fn a_database_without_a_backup_in_an_existing_repository_is_unprotected() {
         let (mut state, _) = backed_up();
@@ -226,34 +346,7 @@ mod tests {
     #[test]
     fn an_active_schedule_sets_the_deadline() {
         let (state, newest) = backed_up();
-        let ms = newest.backup.finished_ms;
-        let scheduled = |unit: &str, paused: bool| {
-            let spec = ScheduleSpec {
-                name: "s".to_owned(),
-                database: None,
-                repository: newest.backup.repository,
-                selection: Selection::default(),
-                timing: Timing::Every { count: 1, unit: unit.to_owned() },
-                properties: Default::default(),
-            };
-            let schedule = Schedule {
-                id: "s".to_owned(),
-                spec,
-                created_ms: ms,
-                paused,
-                origin_ms: ms,
-                cursor_ms: ms,
-                revision: 0,
-                sequence: 0,
-                targets: Default::default(),
-                retention_error: None,
-                rotation: Default::default(),
-                verify_error: None,
-            };
-            let mut state = state.clone();
-            state.schedules.insert("s".to_owned(), schedule);
-            state
-        };
+        let scheduled = |unit, paused| with_schedule(&state, &newest, unit, paused, Selection::default());
         assert_eq!(status(&scheduled("HOUR", false), &newest, HOUR * 5 / 4), Status::Ok);
         assert_eq!(status(&scheduled("HOUR", false), &newest, 2 * HOUR), Status::Overdue);
         assert_eq!(status(&scheduled("HOUR", true), &newest, 2 * HOUR), Status::Ok);

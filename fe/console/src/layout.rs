@@ -3,12 +3,14 @@
 use crate::console::Visit;
 use crate::fields::url;
 use axum::http::StatusCode;
-use axum::response::{Html, IntoResponse, Response};
+use axum::response::{Html, IntoResponse, Redirect, Response};
 use coffer_stdx::{Error, ErrorKind, Result};
 use maud::{DOCTYPE, Markup, html};
 
 /// Rows per page.
 pub(crate) const PAGE_ROWS: usize = 50;
+/// The MySQL error number of a statement whose user has been dropped.
+const ACCOUNT_IS_GONE: u16 = 1045;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {
@@ -44,6 +46,10 @@ impl Page<'_> {
     /// Like [`Page::render`], below the reason why the form was refused.
     pub(crate) fn render_form(self, visit: &Visit, content: Result<Markup>, refusal: Option<&Error>) -> Response {
         let error = refusal.or(content.as_ref().err());
+        if error.is_some_and(|error| error.number() == ACCOUNT_IS_GONE) {
+            visit.console.sessions().close(&visit.token);
+            return Redirect::to("/login").into_response();
+        }
         let body = html! {
             a.skip href="#content" { "Skip to content" }
             header {

@@ -33,7 +33,11 @@ fn content(visit: &Visit, table: &Table) -> Markup {
     let total = format::count(bad + doubtful + good, "database");
     let (overall, verdict) = match (bad, doubtful, good) {
         (0, 0, 0) => (Tone::Neutral, "There are no tables to back up yet.".to_owned()),
-        (0, 0, _) => (Tone::Good, "Yes. Every database has a current backup with no known damage.".to_owned()),
+        (0, 0, _) => {
+            let has_notes = rows.iter().any(|row| tone(*row) == Tone::Good && !row.get("Detail").is_empty());
+            let notes = if has_notes { " See the notes below." } else { "" };
+            (Tone::Good, format!("Yes. Every database has a current backup with no known damage.{notes}"))
+        }
         (0, _, _) => (Tone::Warning, format!("Check {doubtful} of {total}.")),
         _ => (Tone::Bad, format!("No. At risk: {bad} of {total}.")),
     };
@@ -61,6 +65,7 @@ fn cells(row: Row<'_>) -> [Markup; 7] {
         layout::time(row.optional("NextRun"), "not scheduled"),
         html! {
             (layout::time(row.optional("LastVerified"), "never"))
+            @if row.get("Status") == "DAMAGED" { small { "damage found" } }
             @if let Some(checked) = row.optional("LastChecked").filter(|_| row.optional("LastVerified").is_none()) {
                 small { "partly checked " (checked) }
             }

@@ -8,6 +8,7 @@ use crate::{actions, format, sql};
 use axum::response::Response;
 use coffer_stdx::Result;
 use maud::{Markup, html};
+use std::collections::HashSet;
 
 /// The field with the fingerprint of the plan that the operator saw.
 const CONFIRMED: &str = "confirmed";
@@ -48,13 +49,14 @@ fn is_destructive(row: &Row<'_>) -> bool {
 
 fn review(visit: &Visit, statement: &str, plan: &Table, fingerprint: &str) -> Markup {
     let choices: Vec<_> = visit.fields.iter().filter(|(key, _)| !["csrf", CONFIRMED].contains(key)).collect();
-    let mut rows: Vec<Row<'_>> = plan.rows().collect();
-    let replaced = rows.iter().filter(|row| is_destructive(row)).count();
+    let mut rows: Vec<Row<'_>> = plan.rows().filter(|row| row.get("Action") != "WARNING").collect();
+    let replaced =
+        rows.iter().filter(|row| is_destructive(row)).map(|row| row.get("Table")).collect::<HashSet<_>>().len();
     if rows.len() > MAX_PLAN_ROWS {
-        rows.sort_by_key(|row| (!matches!(row.get("Action"), "READ" | "WARNING" | "TOTAL"), !is_destructive(row)));
+        rows.sort_by_key(|row| (!matches!(row.get("Action"), "READ" | "TOTAL"), !is_destructive(row)));
     }
     let cells = |row: &Row<'_>| {
-        let tone = if is_destructive(row) || row.get("Action") == "WARNING" { Tone::Warning } else { Tone::Neutral };
+        let tone = if is_destructive(row) { Tone::Warning } else { Tone::Neutral };
         [
             html! { (layout::badge(tone, row.get("Action"))) " " (row.get("Type").to_ascii_lowercase()) },
             html! { (row.get("Table")) },
@@ -76,10 +78,11 @@ fn review(visit: &Visit, statement: &str, plan: &Table, fingerprint: &str) -> Ma
             p.notice.bad role="alert" { "Nothing was restored, because the database changed since the last review. Check the plan again." }
         }
         @if replaced > 0 {
-            p.verdict.warning { "This replaces " (format::count(replaced, "existing object")) ". Replaced tables and partitions go to the recycle bin." }
+            p.verdict.warning { "This overwrites existing tables or views: " (replaced) ". Overwritten rows go to the recycle bin." }
         } @else {
             p.verdict.good { "No existing data is replaced." }
         }
+        @for row in plan.rows().filter(|row| row.get("Action") == "WARNING") { p.notice.warning { (row.get("Detail")) } }
         (layout::table(["Action", "Table", "Partition", "Size", "Detail"], rows.iter().take(MAX_PLAN_ROWS).map(cells)))
         @if rows.len() > MAX_PLAN_ROWS { p { (rows.len() - MAX_PLAN_ROWS) " more rows; run EXPLAIN with the statement below to see them all." } }
         h2 { "Statement" }

@@ -14,6 +14,8 @@ use std::collections::{HashMap, HashSet};
 /// The `Details` column of SHOW SNAPSHOT.
 #[derive(Debug, Default, Deserialize)]
 struct Details {
+    #[serde(default)]
+    content: String,
     olap_table_list: Vec<Object>,
     view_list: Vec<Object>,
 }
@@ -65,6 +67,9 @@ async fn content(visit: &Visit) -> Result<Markup> {
             p { "It holds accounts, schedules and repository definitions. Restore it with RESTORE GLOBAL SNAPSHOT in a MySQL client." }
         } @else if let Some(details) = details {
             h2 { "Restore" }
+            @if details.content == "METADATA_ONLY" {
+                p.notice.warning { "This snapshot has table definitions but no rows. Restoring it over a table empties that table." }
+            }
             (layout::form(visit, "/restore", &id, choices(visit, row, &details)))
         }
     })

@@ -165,7 +165,10 @@ fn joins_its_group(table: &Table, replaces: Option<TableId>, database: &Database
 }
 
 fn other_kind(name: &str) -> Error {
-    Error::conflict(format!("The local table {name} with the same name but a different type of backup meta."))
+    Error::conflict(format!(
+        "The local table {name} with the same name but a different type of backup meta. A table cannot replace a \
+         view, nor a view a table; restore it under another name with AS"
+    ))
 }
 
 /// Views as they will be in this database, which was called `from` where they were backed up. What a view says of its own
