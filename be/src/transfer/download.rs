@@ -13,8 +13,8 @@ use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::{TabletMeta, TabletStore};
 use crate::task::context::TaskContext;
 use crate::transfer::limits::{
-    BYTES_PER_BATCH, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, PACKS_PER_TASK, PEER_STREAMS,
-    SMALL_FETCH_BYTES, TINY_FETCH_BYTES, TINY_FETCH_SLOTS, TINY_FETCHES,
+    BYTES_PER_BATCH, FETCH_SLOTS, FETCHES, FILES_PER_BATCH, LOCAL_CHECKS, PEER_STREAMS, TINY_FETCH_BYTES,
+    TINY_FETCH_SLOTS, TINY_FETCHES,
 };
 use crate::transfer::peer::{Peer, Request};
 use crate::transfer::plan::{Fetch, Want, frugal_fetches};
@@ -345,13 +345,11 @@ impl Downloader<'_> {
         let length = |fetch: &Fetch| fetch.range.end - fetch.range.start;
         let (tiny, others): (Vec<Fetch>, Vec<Fetch>) =
             frugal_fetches(blobs).into_iter().partition(|fetch| length(fetch) <= TINY_FETCH_BYTES);
-        let bytes = others.iter().map(length).fold(0, u64::saturating_add);
-        let at_once = if bytes < others.len() as u64 * SMALL_FETCH_BYTES { FETCHES } else { PACKS_PER_TASK };
         let all = |fetches: Vec<Fetch>, slots: &'static Semaphore, at_once| {
             let reads = stream::iter(fetches).map(move |fetch| self.read_range(fetch, slots, targets));
             reads.buffer_unordered(at_once).try_collect::<()>()
         };
-        futures::try_join!(all(others, &FETCH_SLOTS, at_once), all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES)).map(drop)
+        futures::try_join!(all(others, &FETCH_SLOTS, FETCHES), all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES)).map(drop)
     }
 
     /// A read of an encrypted pack also fails on damage between the wanted blobs, so it is repeated without the gaps.

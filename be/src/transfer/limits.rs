@@ -14,8 +14,6 @@ pub(super) static PACK_SLOTS: Semaphore = Semaphore::const_new(8);
 /// Fetches of all tasks under way at once.
 pub(super) static FETCH_SLOTS: Semaphore = Semaphore::const_new(FETCHES);
 pub(super) const FETCHES: usize = 8;
-/// A task whose reads are this small on average is bound by latency, and may take all [`FETCH_SLOTS`].
-pub(super) const SMALL_FETCH_BYTES: u64 = 8 << 20;
 /// Fetches of up to [`TINY_FETCH_BYTES`] under way at once. They wait for latency alone, and do not count as [`FETCH_SLOTS`].
 pub(super) static TINY_FETCH_SLOTS: Semaphore = Semaphore::const_new(TINY_FETCHES);
 pub(super) const TINY_FETCHES: usize = 32;

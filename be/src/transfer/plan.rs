@@ -10,7 +10,7 @@ use std::ops::Range;
 /// Largest gap that is read and thrown away.
 pub const MAX_GAP_BYTES: u64 = 1 << 20;
 /// A run is not made longer than this, unless it is one blob.
-pub const MAX_FETCH_BYTES: u64 = 64 << 20;
+pub const MAX_FETCH_BYTES: u64 = 16 << 20;
 
 /// A restore reads one unwanted byte for this many wanted ones, to save requests.
 const WANTED_PER_WASTED_BYTE: u64 = 32;
