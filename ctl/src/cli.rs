@@ -291,18 +291,25 @@ pub(crate) enum BenchCommand {
     Cutover(CutoverArgs),
 }
 
+/// The storage that a benchmark measures.
+#[derive(Debug, Args)]
+pub(crate) struct StorageArgs {
+    /// Storage, such as s3://bucket/prefix or an existing file:///directory; a folder is created there and removed.
+    #[arg(long)]
+    pub(crate) location: String,
+    /// A property of the location, key=value. May be repeated.
+    #[arg(long = "property", value_parser = key_value)]
+    pub(crate) properties: Vec<(String, String)>,
+}
+
 /// `bench backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupBenchArgs {
     /// Directory for the cluster and all files; made for this run and removed afterwards. Six times --big is needed.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Storage, such as s3://bucket/prefix; a folder is created there and removed.
-    #[arg(long)]
-    pub(crate) location: String,
-    /// A property of the location, key=value. May be repeated.
-    #[arg(long = "property", value_parser = key_value)]
-    pub(crate) properties: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) storage: StorageArgs,
     /// Without a broker.
     #[arg(long)]
     pub(crate) direct: bool,
@@ -356,12 +363,8 @@ pub(crate) struct BackupBenchArgs {
 /// `bench store`.
 #[derive(Debug, Args)]
 pub(crate) struct StoreBenchArgs {
-    /// Storage, such as s3://bucket/prefix; a folder is created there and removed.
-    #[arg(long)]
-    pub(crate) location: String,
-    /// A property of the location, key=value. May be repeated.
-    #[arg(long = "property", value_parser = key_value)]
-    pub(crate) properties: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) storage: StorageArgs,
     /// The broker to go through, host:port. Without it one is started for this run.
     #[arg(long)]
     pub(crate) broker: Option<String>,

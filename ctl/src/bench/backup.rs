@@ -29,10 +29,10 @@ use std::time::Duration;
 
 /// Run the measurements and print them.
 pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
-    let mut properties = args.properties.clone();
+    let mut properties = args.storage.properties.clone();
     let link = Link { latency: Duration::from_millis(args.latency), bytes_per_second: args.connection_rate.0 };
     let _proxy = Proxy::insert(link, &mut properties).await?;
-    let place = peers::Place { location: &args.location, properties: &properties, peers_dir: &args.peers_dir };
+    let place = peers::Place { location: &args.storage.location, properties: &properties, peers_dir: &args.peers_dir };
     // What is missing is said before anything is made.
     let peers = peers::find(&args.peers, &place)?;
     let up = UpArgs {
@@ -41,10 +41,10 @@ pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
         backends: args.backends,
         brokers: u16::from(!args.direct),
         port_base: args.port_base,
-        repos: common::local_roots(&args.location),
+        repos: common::local_roots(&args.storage.location),
         timeout: common::UP_TIMEOUT_S,
     };
-    let root = common::open_store(&args.location, &args.properties)?;
+    let root = common::open_store(&args.storage.location, &args.storage.properties)?;
     // Without merges of files, so that all carry the same ones.
     let (home, state) = cluster::create(&up, true).await?;
     let run = format!("bench-backup-{}", std::process::id());

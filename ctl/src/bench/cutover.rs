@@ -39,10 +39,10 @@ pub(crate) async fn run(args: &CutoverArgs) -> Result<()> {
         backends: args.backends,
         brokers: 1,
         port_base: Some(port_base),
-        repos: common::local_roots(&args.location),
+        repos: common::local_roots(&args.storage.location),
         timeout: common::UP_TIMEOUT_S,
     };
-    let store = common::open_store(&args.location, &args.properties)?;
+    let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-cutover-{}-{}", crate::tour::seconds_now(), std::process::id());
     let (source_home, source) = cluster::create(&up("source", args.port_base), true).await?;
     let measured = async {
@@ -128,9 +128,10 @@ impl Stage<'_> {
     }
 
     async fn attach(&self, repository: &str) -> Result<()> {
-        let location = quoted(&format!("{}/{}/{repository}", self.args.location.trim_end_matches('/'), self.folder));
+        let location =
+            quoted(&format!("{}/{}/{repository}", self.args.storage.location.trim_end_matches('/'), self.folder));
         for state in [self.source, self.target] {
-            let (broker, tail) = (&state.broker_name, properties_clause(&self.args.properties));
+            let (broker, tail) = (&state.broker_name, properties_clause(&self.args.storage.properties));
             let create =
                 format!("CREATE REPOSITORY {repository} WITH BROKER {broker} ON LOCATION \"{location}\"{tail}");
             session(state)?.query(&create).await?;

@@ -24,7 +24,11 @@ use std::time::Instant;
 
 /// Run the selected scenarios.
 pub(crate) async fn run(args: &IncrementalArgs) -> Result<()> {
-    let place = peers::Place { location: &args.location, properties: &args.properties, peers_dir: &args.peers_dir };
+    let place = peers::Place {
+        location: &args.storage.location,
+        properties: &args.storage.properties,
+        peers_dir: &args.peers_dir,
+    };
     let peers = peers::find(&args.peers, &place)?;
     for scenario in &args.scenarios {
         let begun = Instant::now();
@@ -42,12 +46,12 @@ async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option
         backends: if matches!(scenario, Scenario::Growth | Scenario::Restore) { 3 } else { 1 },
         brokers: 1,
         port_base: args.port_base,
-        repos: common::local_roots(&args.location),
+        repos: common::local_roots(&args.storage.location),
         timeout: common::UP_TIMEOUT_S,
     };
     // Compaction would change the files between the backups that these scenarios compare.
     let without_compaction = matches!(scenario, Scenario::OnePercent | Scenario::Unchanged);
-    let store = common::open_store(&args.location, &args.properties)?;
+    let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-incremental-{}-{}", crate::tour::seconds_now(), std::process::id());
     let (home, state) = cluster::create(&up, without_compaction).await?;
     let measured = interrupt::unless(async {

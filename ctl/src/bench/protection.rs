@@ -60,7 +60,11 @@ fn name(step: Step, contender: Contender) -> String {
 
 /// Run the benchmark in a new cluster.
 pub(crate) async fn run(args: &ProtectionArgs) -> Result<()> {
-    let place = peers::Place { location: &args.location, properties: &args.properties, peers_dir: &args.peers_dir };
+    let place = peers::Place {
+        location: &args.storage.location,
+        properties: &args.storage.properties,
+        peers_dir: &args.peers_dir,
+    };
     let peers = peers::find(&args.peers, &place)?;
     let up = UpArgs {
         dir: args.dir.clone(),
@@ -69,10 +73,10 @@ pub(crate) async fn run(args: &ProtectionArgs) -> Result<()> {
         backends: 1,
         brokers: 1,
         port_base: args.port_base,
-        repos: common::local_roots(&args.location),
+        repos: common::local_roots(&args.storage.location),
         timeout: common::UP_TIMEOUT_S,
     };
-    let store = common::open_store(&args.location, &args.properties)?;
+    let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-protection-{}-{}", crate::tour::seconds_now(), std::process::id());
     let (home, state) = cluster::create(&up, true).await?;
     let measured = interrupt::unless(async {

@@ -90,7 +90,11 @@ async fn measure(args: &StoreBenchArgs, dir: &Path) -> Result<()> {
     let through = open(args, address.as_slice(), dir)?;
     reachable(&through).await?;
     let mut legs = vec![Leg::ours("coffer", Arc::clone(&root)), Leg::ours("coffer-broker", Arc::clone(&through))];
-    let place = peers::Place { location: &args.location, properties: &args.properties, peers_dir: &args.peers_dir };
+    let place = peers::Place {
+        location: &args.storage.location,
+        properties: &args.storage.properties,
+        peers_dir: &args.peers_dir,
+    };
     for peer in peers::find(&args.peers, &place)? {
         legs.push(Leg::peer(peer));
     }
@@ -111,9 +115,9 @@ async fn measure(args: &StoreBenchArgs, dir: &Path) -> Result<()> {
 
 /// The location, directly or through brokers.
 fn open(args: &StoreBenchArgs, brokers: &[String], dir: &Path) -> Result<Arc<dyn Store>> {
-    let properties = args.properties.iter().cloned().collect();
+    let properties = args.storage.properties.iter().cloned().collect();
     let spec = StorageSpec {
-        location: args.location.clone(),
+        location: args.storage.location.clone(),
         properties,
         brokers: brokers.to_vec(),
         ..StorageSpec::default()

@@ -1,6 +1,6 @@
 //! The options of `bench incremental`.
 
-use super::{Size, key_value};
+use super::{Size, StorageArgs};
 use clap::{Args, ValueEnum, value_parser};
 use std::path::PathBuf;
 
@@ -27,12 +27,8 @@ pub(crate) struct IncrementalArgs {
     /// Directory for each scenario's cluster; created and removed by this run.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Storage, such as s3://bucket/prefix or an existing file:///directory; a folder is created there and removed.
-    #[arg(long)]
-    pub(crate) location: String,
-    /// A property of the location, key=value. May be repeated.
-    #[arg(long = "property", value_parser = key_value)]
-    pub(crate) properties: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) storage: StorageArgs,
     /// Scenarios to run, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["growth", "one-percent", "unchanged", "overwrite", "many", "restore"])]
     pub(crate) scenarios: Vec<Scenario>,

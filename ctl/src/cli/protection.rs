@@ -1,7 +1,7 @@
 //! The options of `bench protection`.
 
 use super::incremental::table_size;
-use super::{Size, key_value};
+use super::{Size, StorageArgs};
 use clap::{Args, value_parser};
 use std::path::PathBuf;
 
@@ -11,12 +11,8 @@ pub(crate) struct ProtectionArgs {
     /// Directory for the cluster; created and removed by this run. It needs three times --size.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Storage, such as s3://bucket/prefix or an existing file:///directory; a folder is created there and removed.
-    #[arg(long)]
-    pub(crate) location: String,
-    /// A property of the location, key=value. May be repeated.
-    #[arg(long = "property", value_parser = key_value)]
-    pub(crate) properties: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) storage: StorageArgs,
     /// Also back up and check the same files with this tool; for local and S3 locations.
     #[arg(long, value_delimiter = ',', value_parser = ["restic"])]
     pub(crate) peers: Vec<String>,

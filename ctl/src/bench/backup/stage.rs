@@ -53,8 +53,8 @@ impl Stage<'_> {
     /// Database and repository.
     pub(super) async fn prepare(&mut self, properties: &[(String, String)]) -> Result<()> {
         let args = self.args;
-        let location = format!("{}/{}/repository", args.location.trim_end_matches('/'), self.run);
-        let way = match (args.direct, args.location.split("://").next()) {
+        let location = format!("{}/{}/repository", args.storage.location.trim_end_matches('/'), self.run);
+        let way = match (args.direct, args.storage.location.split("://").next()) {
             (false, _) => format!("BROKER {}", self.state.broker_name),
             (true, Some("s3")) => "S3".to_owned(),
             (true, Some("hdfs")) => "HDFS".to_owned(),

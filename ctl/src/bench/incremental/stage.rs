@@ -52,8 +52,8 @@ impl<'a> Stage<'a> {
         session.query("ADMIN SET BACKEND CONFIG (\"replaced_keep_s\" = \"1\")").await?;
         session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
         for name in [CHAIN, BASELINE] {
-            let location = quoted(&format!("{}/{folder}/{name}", args.location.trim_end_matches('/')));
-            let (broker, tail) = (&state.broker_name, properties_clause(&args.properties));
+            let location = quoted(&format!("{}/{folder}/{name}", args.storage.location.trim_end_matches('/')));
+            let (broker, tail) = (&state.broker_name, properties_clause(&args.storage.properties));
             let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION \"{location}\"{tail}");
             session.query(&create).await?;
         }

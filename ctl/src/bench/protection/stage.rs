@@ -62,8 +62,8 @@ impl<'a> Stage<'a> {
     }
 
     pub(super) async fn create_repository(&mut self, folder: &str, name: &str, encrypted: bool) -> Result<()> {
-        let location = quoted(&format!("{}/{folder}/{name}", self.args.location.trim_end_matches('/')));
-        let mut properties = self.args.properties.clone();
+        let location = quoted(&format!("{}/{folder}/{name}", self.args.storage.location.trim_end_matches('/')));
+        let mut properties = self.args.storage.properties.clone();
         properties.extend(encrypted.then(|| ("encryption.passphrase".to_owned(), PASSPHRASE.to_owned())));
         let (broker, tail) = (&self.state.broker_name, properties_clause(&properties));
         let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION \"{location}\"{tail}");

@@ -19,6 +19,7 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::properties::REPLICATION_NUM;
+use coffer_proto::ids::DbId;
 use coffer_repo::{Content, Listed, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
@@ -72,28 +73,12 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
     selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
     let partitions = selected.iter().flat_map(|one| &one.table.partitions);
     context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
-    let shown: Vec<(String, Vec<String>)> = selected
-        .iter()
-        .map(|one| (one.name.clone(), one.table.partitions.iter().map(|partition| partition.name.clone()).collect()))
-        .collect();
-    let chosen = |name: &str| selected_views.iter().any(|one| one.view.name == name);
-    let shown_views: Vec<&ViewSummary> = info.views.iter().filter(|view| chosen(&view.name)).collect();
+    let objects = describe(&info, &selected, &selected_views)?;
     let listing =
         sizes::list(&open, &info, &selected, repository::REPOSITORY_WITHIN).await.map_err(repository::numbered)?;
     let sizes = listing.as_ref().map(sizes::by_tablet);
     let mut catalog = context.meta.view(State::clone);
-    let (db, new_database) = match target {
-        Target::Existing(db) => {
-            let database = catalog.databases.get(&db).filter(|_| !options.mirror);
-            warnings.extend(database.and_then(|database| about_properties(database, &saved)));
-            (db, None)
-        }
-        Target::Missing(name) => {
-            let create = Command::Define(Definition::CreateDatabase { name: name.clone(), properties: saved });
-            simulate(&mut catalog, &create)?;
-            (catalog.database(&name)?.id, Some(create))
-        }
-    };
+    let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
     let database = catalog.databases.get(&db).ok_or_else(|| Error::not_found("the database was dropped"))?;
     let reported = |tablet, backend| context.backends.tablet_stat(tablet, backend);
     let transfer = (catalog.rules >= feature_version::STANDBY).then(|| TransferPlan {
@@ -126,20 +111,13 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
         None => (sizes::estimate(&targets, &info.totals), BTreeMap::new()),
     };
     let reusable = if sizes.is_some() { all.bytes - sizes::sum(&shares).bytes } else { 0 };
-    let mut properties = properties.clone();
-    let replicas =
-        |table: &Table| table.partitions.values().map(|part| part.replication_num).max().or(table.new_replicas());
-    let largest = targets.iter().filter_map(|target| replicas(&target.table)).max();
-    if let Some(largest) = largest {
-        properties.entry(REPLICATION_NUM.to_owned()).or_insert_with(|| largest.to_string());
-    }
     let new = NewRestore {
         db,
         label: label.to_owned(),
         timestamp: snapshot.timestamp().to_owned(),
         repository: repository.id,
-        objects: snapshots::json(&info, &shown, &shown_views)?,
-        properties,
+        objects,
+        properties: with_replicas(properties.clone(), &targets),
         timeout_s: options.timeout_s,
         targets,
         views,
@@ -152,6 +130,49 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
         warnings,
     };
     Ok(Prepared { new, repository, new_database, catalog, sizes, reusable })
+}
+
+/// The RestoreObjs column.
+fn describe(info: &SnapshotInfo, tables: &[Selected], views: &[SelectedView]) -> Result<String> {
+    let tables: Vec<(String, Vec<String>)> = tables
+        .iter()
+        .map(|one| (one.name.clone(), one.table.partitions.iter().map(|partition| partition.name.clone()).collect()))
+        .collect();
+    let chosen = |name: &str| views.iter().any(|one| one.view.name == name);
+    let views: Vec<&ViewSummary> = info.views.iter().filter(|view| chosen(&view.name)).collect();
+    snapshots::json(info, &tables, &views)
+}
+
+/// The database to restore into, and the command that creates it if it is missing. That command is applied to `catalog`.
+fn target_database(
+    catalog: &mut State,
+    target: Target,
+    saved: BTreeMap<String, String>,
+    mirror: bool,
+    warnings: &mut Vec<String>,
+) -> Result<(DbId, Option<Command>)> {
+    match target {
+        Target::Existing(db) => {
+            let database = catalog.databases.get(&db).filter(|_| !mirror);
+            warnings.extend(database.and_then(|database| about_properties(database, &saved)));
+            Ok((db, None))
+        }
+        Target::Missing(name) => {
+            let create = Command::Define(Definition::CreateDatabase { name: name.clone(), properties: saved });
+            simulate(catalog, &create)?;
+            Ok((catalog.database(&name)?.id, Some(create)))
+        }
+    }
+}
+
+/// Adds the replica count that SHOW RESTORE prints when the statement gave none.
+fn with_replicas(mut properties: BTreeMap<String, String>, targets: &[RestoreTarget]) -> BTreeMap<String, String> {
+    let replicas =
+        |table: &Table| table.partitions.values().map(|part| part.replication_num).max().or(table.new_replicas());
+    if let Some(largest) = targets.iter().filter_map(|target| replicas(&target.table)).max() {
+        properties.entry(REPLICATION_NUM.to_owned()).or_insert_with(|| largest.to_string());
+    }
+    properties
 }
 
 /// An existing database keeps its own properties.
