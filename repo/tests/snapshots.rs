@@ -83,6 +83,16 @@ async fn a_location_that_cannot_be_used_is_refused_before_anything_is_made() {
 }
 
 #[tokio::test]
+async fn a_pack_that_is_gone_or_has_another_size_is_reported_as_missing() {
+    let (repository, _) = Repository::create(Arc::new(MemoryStore::new()), "r", 7).await.unwrap();
+    let (id, bytes) = (sample::pack_id(), packed_bytes(&[]));
+    assert_eq!(repository.missing_pack(&[(id, bytes)]).await.unwrap(), Some(id));
+    repository.put_pack(&id, PackBody::new(Vec::new(), |_| {}), bytes).await.unwrap();
+    assert_eq!(repository.missing_pack(&[(id, bytes)]).await.unwrap(), None);
+    assert_eq!(repository.missing_pack(&[(id, bytes + 1)]).await.unwrap(), Some(id));
+}
+
+#[tokio::test]
 async fn what_the_storage_misses_is_not_taken_for_a_missing_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
@@ -96,12 +106,9 @@ async fn what_the_storage_misses_is_not_taken_for_a_missing_file() {
         let body = PackBody::new(vec![file.clone()], |_| {});
         repository.put_pack(&sample::pack_id(), body, packed_bytes(std::slice::from_ref(&file))).await.unwrap_err()
     };
-    // Of an upload whose parts are gone, and of an object that is not there after it was stored.
-    for operation in ["put", "stat"] {
-        let error = put(operation).await;
-        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        assert!(error.message().contains("NoSuchUpload"), "{error}");
-    }
+    let error = put("put").await;
+    assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    assert!(error.message().contains("NoSuchUpload"), "{error}");
     std::fs::remove_file(&path).unwrap();
     assert_eq!(put("none").await.kind(), ErrorKind::NotFound);
 }

@@ -1,3 +1,5 @@
+//! What read-only and standby databases accept and record.
+
 use crate::apply::fixtures::Sample;
 use crate::catalog::database::{MOVED_TO, READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
 use crate::catalog::view::View;
