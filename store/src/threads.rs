@@ -243,7 +243,7 @@ mod tests {
         hang(&threads("/dead3"), 2, &held).await;
         let error = threads("/alive").run(|| Ok(())).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Timeout);
-        for part in ["/alive: no thread", "all 5 that", "2 at /dead2, 2 at /dead, 1 at /dead3"] {
+        for part in ["/alive: no thread", "all 5 file I/O threads", "2 at /dead2, 2 at /dead, 1 at /dead3"] {
             assert!(error.message().contains(part), "{part}: {error}");
         }
         drop(let_go);

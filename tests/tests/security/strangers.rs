@@ -369,7 +369,8 @@ async fn pages_ask_for_an_account_or_for_the_metrics_token() -> Outcome {
         assert_eq!(status(node, "/metrics", None).await?, 401, "{name}");
         assert_eq!(status(node, "/metrics", Some(("Authorization", &bearer(&token)))).await?, 200, "{name}");
         assert_eq!(status(node, "/api/health", None).await?, 200, "{name}");
-        assert_eq!(status(node, "/", None).await?, 404, "{name}");
+        // A frontend redirects to the console's login.
+        assert_eq!(status(node, "/", None).await?, if name == "fe-1" { 303 } else { 404 }, "{name}");
     }
     // Accounts of the cluster open the pages of backends, too. Those of brokers do not: they know no frontend.
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
