@@ -10,6 +10,33 @@ use crate::state::State;
 use std::collections::BTreeSet;
 
 pub(super) fn change(state: &mut State, change: &AccountChange) -> Result<Outcome> {
+    let outcome = apply(state, change)?;
+    // A local change detaches a copied account from its original, so that no later copy undoes the change.
+    if let Some(origin) = origin_of_changed(state, change) {
+        *origin = None;
+    }
+    Ok(outcome)
+}
+
+/// The `copied_from` of the existing user or role that a change modifies.
+fn origin_of_changed<'a>(state: &'a mut State, change: &AccountChange) -> Option<&'a mut Option<String>> {
+    use AccountChange as Change;
+    match change {
+        Change::SetPassword { name, .. }
+        | Change::GrantRoles { to: name, .. }
+        | Change::RevokeRoles { from: name, .. }
+        | Change::Grant { to: Grantee::User(name), .. }
+        | Change::Revoke { from: Grantee::User(name), .. } => Some(&mut state.users.get_mut(&name.key())?.copied_from),
+        Change::Grant { to: Grantee::Role(role), .. } | Change::Revoke { from: Grantee::Role(role), .. } => {
+            Some(&mut state.roles.get_mut(role)?.copied_from)
+        }
+        Change::CreateUser { .. } | Change::DropUser { .. } | Change::CreateRole { .. } | Change::DropRole { .. } => {
+            None
+        }
+    }
+}
+
+fn apply(state: &mut State, change: &AccountChange) -> Result<Outcome> {
     match change {
         AccountChange::CreateUser { name, digests, roles } => create_user(state, name, *digests, roles),
         AccountChange::SetPassword { name, digests } => {
@@ -30,11 +57,8 @@ pub(super) fn change(state: &mut State, change: &AccountChange) -> Result<Outcom
     }
 }
 
-/// A user to change. A change made here detaches a copied account from its original, so that no later copy undoes it.
 fn user<'a>(state: &'a mut State, name: &AccountName, operation: &str) -> Result<&'a mut User> {
-    let user = state.users.get_mut(&name.key()).ok_or_else(|| unknown(operation, &name.to_string()))?;
-    user.copied_from = None;
-    Ok(user)
+    state.users.get_mut(&name.key()).ok_or_else(|| unknown(operation, &name.to_string()))
 }
 
 fn create_user(state: &mut State, name: &AccountName, digests: Digests, roles: &BTreeSet<String>) -> Result<Outcome> {
@@ -106,7 +130,6 @@ fn grants<'a>(state: &'a mut State, grantee: &Grantee, operation: &str) -> Resul
         Grantee::Role(role) => {
             changeable(role, operation)?;
             let found = state.roles.get_mut(role).ok_or_else(|| unknown(operation, &format!("role '{role}'")))?;
-            found.copied_from = None;
             Ok(&mut found.grants)
         }
     }
@@ -169,6 +192,24 @@ mod tests {
     fn holds(sample: &Sample, user: &str, privilege: Privilege) -> bool {
         let who = Who { user: user.to_owned(), ..Who::default() };
         sample.state.rights(&who).unwrap().holds_on_table(privilege, "db", "t")
+    }
+
+    #[test]
+    fn only_an_accepted_change_detaches_a_copied_account() {
+        let mut sample = Sample::new();
+        sample.ok(&create("eve", &[]));
+        sample.ok(&Command::Account(AccountChange::CreateRole { role: "nurse".to_owned() }));
+        let origin = Some("another cluster".to_owned());
+        sample.state.users.get_mut("eve").unwrap().copied_from = origin.clone();
+        sample.state.roles.get_mut("nurse").unwrap().copied_from = origin;
+        let roles = ["nurse".to_owned()].into();
+        sample.refused(&Command::Account(AccountChange::RevokeRoles { from: name("eve"), roles }));
+        for grantee in [Grantee::User(name("eve")), Grantee::Role("nurse".to_owned())] {
+            sample.refused(&revoke(grantee.clone(), Scope::Global, Privilege::Drop));
+            sample.ok(&grant(grantee, Scope::Global, Privilege::Drop));
+        }
+        assert_eq!(sample.state.users["eve"].copied_from, None);
+        assert_eq!(sample.state.roles["nurse"].copied_from, None);
     }
 
     #[test]
