@@ -37,6 +37,10 @@ async fn paused(pair: &Pair) -> anyhow::Result<Child> {
     Ok(child)
 }
 
+fn signal(child: &Child, signal: Signal) -> Outcome {
+    Ok(kill_process(Pid::from_raw(child.id().context("no process")?.try_into()?).context("pid")?, signal)?)
+}
+
 async fn writable(pair: &Pair) -> anyhow::Result<[bool; 2]> {
     Ok([is_writable(&pair.source).await?, is_writable(&pair.target).await?])
 }
@@ -50,7 +54,7 @@ async fn a_cutover_waits_for_open_loads_and_rolls_back_when_it_cannot_finish() -
     assert_eq!(writable(&pair).await?, [true, false]);
 
     let child = paused(&pair).await?;
-    kill_process(Pid::from_raw(child.id().context("no process")?.try_into()?).context("pid")?, Signal::TERM)?;
+    signal(&child, Signal::TERM)?;
     assert!(ended(child, 1).await?.contains("ROLLED BACK: terminated"));
     assert_eq!(writable(&pair).await?, [true, false]);
 
@@ -142,5 +146,55 @@ async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not
     ended(child, 0).await?;
     let left: u64 = target.scalar("SELECT count(*) FROM shop.sales PARTITION (p01)").await?.parse()?;
     assert_eq!(pair.file("report.json")?["passes"][1]["verified"]["rows_read"], left);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_with_the_same_versions_and_other_rows_is_not_opened() -> Outcome {
+    let pair = Pair::local().await?;
+    let (mut source, mut target) = (pair.source.sql(), pair.target.sql());
+    let insert = |id: u64| format!("INSERT INTO shop.sales (id, day) VALUES ({id}, '2024-01-01')");
+    let truncate = "TRUNCATE TABLE shop.sales PARTITION (p01)";
+    source.run(truncate).await?;
+    source.run(&insert(1)).await?;
+
+    // The row is replaced between the restore and its verification, so only the checksum of `id` differs.
+    let hold = pair.hold("target", "DOWNLOADING")?;
+    let child = pair.spawn(&["--cutover"])?;
+    job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
+    signal(&child, Signal::STOP)?;
+    std::fs::remove_file(hold)?;
+    target.job_finished("SHOW RESTORE FROM shop").await?;
+    let standby = |value: bool| format!("ALTER DATABASE shop SET PROPERTIES (\"standby\" = \"{value}\")");
+    for statement in [&standby(false), truncate, &insert(2), &standby(true)] {
+        target.run(statement).await?;
+    }
+    signal(&child, Signal::CONT)?;
+    let said = ended(child, 1).await?;
+    assert!(said.contains("ROLLED BACK") && said.contains("differs on the target in: id"), "{said}");
+    assert_eq!(writable(&pair).await?, [true, false]);
+
+    pair.run(&["--cutover"], 0).await?;
+    assert_eq!(target.scalar("SELECT id FROM shop.sales PARTITION (p01)").await?, "1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> Outcome {
+    let pair = Pair::local().await?;
+    pair.run(&["--cutover"], 0).await?;
+    let mut target = pair.target.sql();
+
+    // The target as a later cutover to a third cluster leaves it.
+    target.run("ALTER DATABASE shop SET PROPERTIES (\"read_only\" = \"true\")").await?;
+    assert!(pair.run(&["--promote"], 2).await?.contains("no standby"));
+
+    // The target as a second standby of the source, which the cutover did not open.
+    let second = "\"read_only\" = \"\", \"standby\" = \"true\", \"cofferctl.migration\" = \"second\"";
+    target.run(&format!("ALTER DATABASE shop SET PROPERTIES ({second})")).await?;
+    let said = pair.run(&["--promote"], 2).await?;
+    assert!(said.contains("cut over to another cluster"), "{said}");
+    assert!(pair.run(&["--cutover"], 1).await?.contains("cut over to another target"));
+    assert_eq!(writable(&pair).await?, [false, false]);
     Ok(())
 }
