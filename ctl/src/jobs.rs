@@ -2,8 +2,8 @@
 
 use crate::cli::{BackupJobArgs, JobArgs, Output, RestoreJobArgs, VerifyJobArgs, VerifyMode};
 use crate::screen;
-use crate::sql::{Login, Row, Session};
-use crate::tour::{job, properties_clause};
+use crate::sql::{Login, Row, Session, properties_clause};
+use crate::tour::job;
 use coffer_mysql::{quote, quote_identifier as name};
 use coffer_stdx::{Error, Result};
 use serde_json::Value;

@@ -3,6 +3,7 @@
 //! One connection, tried before each statement and opened again when it broke, so that a restart of the frontend
 //! between two statements goes unnoticed.
 
+use coffer_ddl::properties::quoted;
 use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind, Result};
 use mysql_async::prelude::Queryable;
@@ -220,6 +221,13 @@ fn kind_of(error: &mysql_async::Error) -> ErrorKind {
         mysql_async::Error::Server(_) => ErrorKind::Conflict,
         _ => ErrorKind::Unavailable,
     }
+}
+
+/// A PROPERTIES clause with a leading space; empty if there are no properties. It may contain secrets.
+pub(crate) fn properties_clause(properties: &[(String, String)]) -> String {
+    let pairs: Vec<String> =
+        properties.iter().map(|(key, value)| format!("{} = {}", quoted(key), quoted(value))).collect();
+    if pairs.is_empty() { String::new() } else { format!(" PROPERTIES ({})", pairs.join(", ")) }
 }
 
 #[cfg(test)]

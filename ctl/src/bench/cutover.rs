@@ -9,10 +9,11 @@ use super::common::{self, Wanted};
 use super::{mebibytes, report, rows};
 use crate::cli::{CutoverArgs, Size, UpArgs};
 use crate::cluster::state::{Role, State};
-use crate::sql::{Login, Session};
+use crate::sql::{Login, Session, properties_clause};
 use crate::tour::load::Loader;
-use crate::tour::{progress, properties_clause, quoted};
+use crate::tour::progress;
 use crate::{cluster, interrupt};
+use coffer_ddl::properties::quoted;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_store::Store;
@@ -132,8 +133,7 @@ impl Stage<'_> {
             quoted(&format!("{}/{}/{repository}", self.args.storage.location.trim_end_matches('/'), self.folder));
         for state in [self.source, self.target] {
             let (broker, tail) = (&state.broker_name, properties_clause(&self.args.storage.properties));
-            let create =
-                format!("CREATE REPOSITORY {repository} WITH BROKER {broker} ON LOCATION \"{location}\"{tail}");
+            let create = format!("CREATE REPOSITORY {repository} WITH BROKER {broker} ON LOCATION {location}{tail}");
             session(state)?.query(&create).await?;
         }
         Ok(())

@@ -40,7 +40,7 @@ pub(super) fn changes(source: &Properties, target: &Properties) -> Properties {
     keys.map(|key| (key.clone(), get(source, key).to_owned())).collect()
 }
 
-/// A PROPERTIES clause with a leading space.
+/// A PROPERTIES clause with a leading space. An empty list is written too, because `SET ... IF ...` needs both clauses.
 pub(super) fn clause(properties: &Properties) -> String {
     let pairs: Vec<String> =
         properties.iter().map(|(key, value)| format!("{} = {}", quoted(key), quoted(value))).collect();

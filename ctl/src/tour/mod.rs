@@ -11,7 +11,7 @@ pub(crate) mod tables;
 use crate::cli::TourArgs;
 use crate::cluster::state::{Home, Role};
 use crate::screen;
-use crate::sql::{Login, Row, Session};
+use crate::sql::{Login, Row, Session, properties_clause};
 use coffer_stdx::{Error, Result};
 use job::Ended;
 use load::{Loader, Part};
@@ -213,18 +213,6 @@ pub(crate) async fn ensure_repository<'a>(session: &mut Session, place: &Place, 
     Ok(name)
 }
 
-/// A PROPERTIES clause with a leading space, or nothing. It may contain secrets.
-pub(crate) fn properties_clause(properties: &[(String, String)]) -> String {
-    let pairs: Vec<String> =
-        properties.iter().map(|(key, value)| format!("\"{}\" = \"{}\"", quoted(key), quoted(value))).collect();
-    if pairs.is_empty() { String::new() } else { format!(" PROPERTIES ({})", pairs.join(", ")) }
-}
-
-/// For a string between double quotes.
-pub(crate) fn quoted(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"")
-}
-
 async fn restore(session: &mut Session, place: &Place, label: &str) -> Result<()> {
     let database = &place.database;
     say_and_run(session, &format!("RESTORE SNAPSHOT {database}.{label} FROM {REPOSITORY}")).await?;
@@ -316,10 +304,5 @@ mod tests {
         let text = savings(&Row::of(&[("NewBytes", "500000"), ("ReusedBytes", "9500000")])).unwrap();
         assert_eq!(text.trim(), "SAVED 95.0%: the incremental backup uploaded 0.50 MB and reused 9.50 MB");
         assert!(savings(&Row::of(&[("NewBytes", "1")])).unwrap_err().message().contains("ReusedBytes"));
-    }
-
-    #[test]
-    fn properties_are_quoted() {
-        assert_eq!(quoted("a\"b\\c"), "a\\\"b\\\\c");
     }
 }

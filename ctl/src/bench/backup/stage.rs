@@ -60,7 +60,7 @@ impl Stage<'_> {
             (true, Some("hdfs")) => "HDFS".to_owned(),
             (true, _) => "LOCAL".to_owned(),
         };
-        let tail = tour::properties_clause(properties);
+        let tail = crate::sql::properties_clause(properties);
         self.session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
         let create = format!("CREATE REPOSITORY {REPOSITORY} WITH {way} ON LOCATION \"{location}\"{tail}");
         self.session.query(&create).await.map(|_| ())

@@ -4,9 +4,9 @@ use crate::bench::report::Peaks;
 use crate::bench::{common, forget_peaks};
 use crate::cli::IncrementalArgs;
 use crate::cluster::state::{Home, Role, State};
-use crate::sql::{Login, Row, Session};
+use crate::sql::{Login, Row, Session, properties_clause};
 use crate::tour::load::Loader;
-use crate::tour::{properties_clause, quoted};
+use coffer_ddl::properties::quoted;
 use coffer_stdx::{Error, Result};
 use coffer_store::Store;
 use std::time::{Duration, Instant};
@@ -54,7 +54,7 @@ impl<'a> Stage<'a> {
         for name in [CHAIN, BASELINE] {
             let location = quoted(&format!("{}/{folder}/{name}", args.storage.location.trim_end_matches('/')));
             let (broker, tail) = (&state.broker_name, properties_clause(&args.storage.properties));
-            let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION \"{location}\"{tail}");
+            let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION {location}{tail}");
             session.query(&create).await?;
         }
         Ok(Stage { args, home, state, store, folder, session, loader, loads: 0, peaks: Peaks::default() })

@@ -6,9 +6,10 @@ use crate::bench::rows::{self, Rows};
 use crate::bench::{common, forget_peaks};
 use crate::cli::ProtectionArgs;
 use crate::cluster::state::{Home, Role, State};
-use crate::sql::{Login, Row, Session};
+use crate::sql::{Login, Row, Session, properties_clause};
 use crate::tour::load::Loader;
-use crate::tour::{progress, properties_clause, quoted};
+use crate::tour::progress;
+use coffer_ddl::properties::quoted;
 use coffer_stdx::{Error, Result};
 use indicatif::ProgressBar;
 use std::path::{Path, PathBuf};
@@ -66,7 +67,7 @@ impl<'a> Stage<'a> {
         let mut properties = self.args.storage.properties.clone();
         properties.extend(encrypted.then(|| ("encryption.passphrase".to_owned(), PASSPHRASE.to_owned())));
         let (broker, tail) = (&self.state.broker_name, properties_clause(&properties));
-        let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION \"{location}\"{tail}");
+        let create = format!("CREATE REPOSITORY {name} WITH BROKER {broker} ON LOCATION {location}{tail}");
         self.session.query(&create).await.map(drop)
     }
 
