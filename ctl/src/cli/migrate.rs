@@ -35,43 +35,43 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = MIGRATE)]
 pub(crate) struct MigrateArgs {
-    /// The cluster that has the tables: mysql://user[:password]@host:port.
+    /// The source cluster: mysql://user[:password]@host:port.
     #[arg(long, required_unless_present = "promote")]
     pub(crate) from: Option<String>,
-    /// The cluster that gets them.
+    /// The target cluster, in the same form.
     #[arg(long)]
     pub(crate) to: String,
-    /// Password at the source, unless --from has one.
+    /// Password for the source, unless --from has one.
     #[arg(long, env = "COFFER_FROM_PASSWORD", hide_env_values = true, default_value = "")]
     pub(crate) from_password: String,
-    /// Password at the target, unless --to has one.
+    /// Password for the target, unless --to has one.
     #[arg(long, env = "COFFER_TO_PASSWORD", hide_env_values = true, default_value = "")]
     pub(crate) to_password: String,
-    /// Certificate of the source's authority, PEM: ask it over TLS.
+    /// Connect to the source over TLS and trust this CA certificate (PEM).
     #[arg(long)]
     pub(crate) from_ca: Option<PathBuf>,
-    /// Likewise of the target.
+    /// Connect to the target over TLS and trust this CA certificate (PEM).
     #[arg(long)]
     pub(crate) to_ca: Option<PathBuf>,
-    /// Name of the repository at the source.
+    /// The repository's name on the source.
     #[arg(long, required_unless_present = "promote")]
     pub(crate) repository: Option<String>,
-    /// Its name at the target, when that is another.
+    /// The repository's name on the target. Default: the same as --repository.
     #[arg(long)]
     pub(crate) to_repository: Option<String>,
     /// The database.
     #[arg(long)]
     pub(crate) database: String,
-    /// Tables, separated by commas; all of the database without it.
+    /// Only these tables, separated by commas. Default: the whole database.
     #[arg(long, value_delimiter = ',', conflicts_with = "mode")]
     pub(crate) tables: Vec<String>,
-    /// Label of the backup. Without it `migrate_<database>_<seconds>`. With --follow and --cutover, the start of each label.
+    /// The snapshot's label. Default: `migrate_<database>_<seconds>`. With --follow and --cutover, the prefix of each label.
     #[arg(long)]
     pub(crate) label: Option<String>,
     /// A property of RESTORE, key=value, such as replication_num=2. May be repeated.
     #[arg(long = "restore-property", value_parser = key_value)]
     pub(crate) restore_properties: Vec<(String, String)>,
-    /// Directory for state and report. Without it `coffer-migrate-<database>` here.
+    /// Directory for the state and reports. Default: `coffer-migrate-<database>` in the current directory.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
     /// Keep the target up to date as a read-only standby, until stopped or until the standby is opened.
@@ -92,10 +92,10 @@ pub(crate) struct MigrateArgs {
     /// Also copy the source's users, roles and grants. The target's own accounts are kept.
     #[arg(long)]
     pub(crate) accounts: bool,
-    /// Only check, and say what would happen.
+    /// Run the checks and print the plan; change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// What is printed at the end. As JSON, a dry run and one that the checks refuse print the plan.
+    /// Format of the final report. With JSON, a dry run or a refused run prints the plan.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }

@@ -56,7 +56,9 @@ fn login(address: &str, password: &str, ca: Option<&Path>) -> Result<Login> {
 fn check_names(args: &MigrateArgs) -> Result<()> {
     let optional = args.repository.iter().chain(&args.to_repository).chain(&args.tables).chain(&args.label);
     match optional.chain([&args.database]).find(|name| name.is_empty() || name.contains(['`', '"', '\\'])) {
-        Some(name) => Err(Error::invalid(format!("{name:?} is no name"))),
+        Some(name) => Err(Error::invalid(format!(
+            "invalid name {name:?}: use a non-empty name without backticks, double quotes or backslashes"
+        ))),
         None => Ok(()),
     }
 }

@@ -46,7 +46,7 @@ const COLUMNS: [&str; 31] = [
     "PeerCopiedBytes",
     "ReusedBytes",
 ];
-/// What BRIEF leaves out: the long ones, and what operators of other systems do not know.
+/// The columns that BRIEF omits: long ones, and those that Doris and StarRocks do not have.
 const NOT_BRIEF: [&str; 13] = [
     "RestoreObjs",
     "Progress",
