@@ -17,7 +17,10 @@ from pathlib import Path
 
 import pymysql
 from selenium import webdriver
-from selenium.common.exceptions import NoSuchElementException, StaleElementReferenceException
+from selenium.common.exceptions import (
+    NoSuchElementException,
+    StaleElementReferenceException,
+)
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.ui import WebDriverWait
@@ -44,7 +47,7 @@ def free_ports():
 def chromium():
     options = webdriver.ChromeOptions()
     options.binary_location = shutil.which("chromium")
-    for flag in "headless disable-gpu disable-background-networking disable-component-update disable-sync".split():
+    for flag in ["headless", "disable-gpu", "disable-background-networking", "disable-component-update", "disable-sync"]:
         options.add_argument(f"--{flag}")
     if os.geteuid() == 0:
         options.add_argument("--no-sandbox")
