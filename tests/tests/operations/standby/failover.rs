@@ -16,6 +16,8 @@ const ROWS_PER_LOAD: u64 = 5;
 const WRITERS: u64 = 2;
 /// Leaves the clusters enough CPU time for their jobs.
 const LOAD_EVERY: Duration = Duration::from_millis(400);
+/// A load that a failover interrupts can hold its label until this timeout, which must be shorter than the cutover's pause.
+const LOAD_TIMEOUT_S: &str = "20";
 
 /// Clients that send each load to either cluster until one acknowledges it, or says that it has it.
 struct Writers<'a> {
@@ -48,7 +50,8 @@ impl Writers<'_> {
 
     async fn send(&self, side: usize, number: u64) -> Outcome {
         let rows = csv(number, FIRST_ROWS + number * ROWS_PER_LOAD, ROWS_PER_LOAD);
-        let answer = load(self.frontends[side], &format!("load_{number}")).send(rows).await?;
+        let request = load(self.frontends[side], &format!("load_{number}")).header("timeout", LOAD_TIMEOUT_S);
+        let answer = request.send(rows).await?;
         let is_committed = answer["Status"] == "Success" || answer["Status"] == "Publish Timeout";
         ensure!(is_committed || answer["ExistingJobStatus"] == "FINISHED", "{answer}");
         Ok(())
