@@ -8,6 +8,7 @@ use crate::sync;
 use crate::tablet::TabletStore;
 use coffer_proto::channel;
 use coffer_proto::v1;
+use coffer_stdx::active::Active;
 use coffer_stdx::{Error, Result};
 use coffer_store::rate::Limits;
 use std::collections::HashMap;
@@ -21,6 +22,7 @@ pub struct Cluster {
     greeting: Mutex<()>,
     state: RwLock<State>,
     channels: Mutex<HashMap<String, Channel>>,
+    loads: Active,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -51,7 +53,13 @@ impl Cluster {
             greeting: Mutex::default(),
             state: RwLock::new(state),
             channels: Mutex::default(),
+            loads: Active::default(),
         }))
+    }
+
+    /// The transactions of the stream loads that this backend coordinates. Heartbeats report them to the leader.
+    pub fn coordinated_loads(&self) -> &Active {
+        &self.loads
     }
 
     /// Take a leader's Hello, or say why not: foreign cluster (Conflict), older term (NotLeader). Blocking.

@@ -3,6 +3,7 @@
 //!
 //! Nothing here imports anything of ours.
 
+pub mod active;
 pub mod config;
 pub mod error;
 pub mod fsx;

@@ -59,6 +59,7 @@ pub fn heartbeat(store: &TabletStore, running_tasks: usize) -> v1::BackendHeartb
         disks: store.disks().iter().map(disk).collect(),
         running_tasks: running_tasks as u32,
         jobs: store.take_returned_jobs(),
+        loads: None,
     }
 }
 

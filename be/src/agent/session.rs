@@ -76,7 +76,8 @@ impl Session {
             ticks.tick().await;
             let (store, running) = (self.store.clone(), self.queue.running());
             let heartbeat = blocking(move || Ok(report::heartbeat(&store, running))).await?;
-            self.send(Kind::Heartbeat(heartbeat)).await?;
+            let loads = Some(v1::CoordinatedLoads { transaction_ids: self.cluster.coordinated_loads().ids() });
+            self.send(Kind::Heartbeat(v1::BackendHeartbeat { loads, ..heartbeat })).await?;
         }
     }
 

@@ -5,15 +5,15 @@
 //! ([`quorum`]); from then on the load will become visible whatever fails. The publisher of the leader tells all backends
 //! ([`publisher`], [`publication`]) and makes the load visible when a majority of every tablet has its new version.
 //!
-//! What a crash leaves: before the commit, staged rows on backends that the deadline aborts and discards. After it, a
-//! committed transaction that the next leader publishes. A backend that was away is told when it registers: staged rows
+//! What a crash leaves: before the commit, staged rows on backends, which are discarded when the leader aborts the load
+//! ([`orphans`]). After it, a committed transaction that the next leader publishes. A backend that was away is told when it registers: staged rows
 //! are published or discarded, versions it missed are published in order. A replica that never got the rows of a load does
 //! not advance past it; it answers no reads of later versions until it is repaired ([`coffer_fe_cluster::replica::repair`]).
 //!
 //! A two-phase load stops after its first half: precommitted, its rows durable where a commit needs them, until the client
 //! says commit or abort ([`two_phase`]) or its time is over.
 //!
-//! Modules, bottom to top: `quorum`, `label`, `leader_forwarding`, `ledger` | `publication` | this file | `delete`,
+//! Modules, bottom to top: `quorum`, `label`, `leader_forwarding`, `ledger`, `orphans` | `publication` | this file | `delete`,
 //! `two_phase`, `publisher`, `service`, `http`.
 
 mod delete;
@@ -21,6 +21,7 @@ pub mod http;
 pub(crate) mod label;
 mod leader_forwarding;
 mod ledger;
+mod orphans;
 mod publication;
 mod publisher;
 mod quorum;
@@ -40,10 +41,11 @@ use coffer_fe_meta::catalog::transaction::TransactionState;
 use coffer_fe_meta::command::{Command, Outcome};
 use coffer_fe_meta::error::table_denied;
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::Meta;
+use coffer_fe_raft::{Meta, Request};
 use coffer_fe_sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, DbId, TableId, TransactionId};
 use coffer_proto::v1;
+use coffer_stdx::active::{Active, ActiveGuard};
 use coffer_stdx::error::Reason;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
@@ -60,6 +62,7 @@ use tokio::time::timeout;
 
 /// Longest timeout a load may name, seconds.
 const MAX_TIMEOUT_S: u64 = 259_200;
+const MAX_REQUEST_ID_BYTES: usize = 64;
 /// How long a backend may take to accept a connection before the next one is tried.
 const DOOR_LIMIT: Duration = Duration::from_secs(1);
 
@@ -95,6 +98,8 @@ struct Shared {
     replicas: Replicas,
     /// Stream loads, for the audit log.
     ledger: Ledger,
+    /// The transactions of the INSERT statements that run here.
+    inserts: Active,
 }
 
 /// Start the publisher and the drain of leaving and lost backends; ends with `shutdown`.
@@ -122,7 +127,18 @@ impl Loads {
         let turn = AtomicUsize::new(0);
         let replicas = Replicas::new(meta.clone(), backends.clone(), Arc::clone(&config));
         let ledger = Ledger::default();
-        let shared = Shared { meta, backends, config, login, audit, shutdown, turn, replicas, ledger };
+        let shared = Shared {
+            meta,
+            backends,
+            config,
+            login,
+            audit,
+            shutdown,
+            turn,
+            replicas,
+            ledger,
+            inserts: Active::default(),
+        };
         Loads { shared: Arc::new(shared) }
     }
 
@@ -183,6 +199,20 @@ impl Loads {
         plan.transaction_id = id.0;
         plan.timeout_s = timeout_s as u32;
         Ok(plan)
+    }
+
+    /// As [`Loads::begin`]; a retry with the same request id gets the same transaction. Earlier releases send no id.
+    async fn begin_once(&self, request_id: &str, begin: &Begin) -> Result<v1::LoadPlan> {
+        match request_id.len() {
+            0 => self.begin(begin).await,
+            1..=MAX_REQUEST_ID_BYTES => Request::new(format!("load/{request_id}")).scope(self.begin(begin)).await,
+            _ => Err(Error::invalid(format!("the request id of a load may have at most {MAX_REQUEST_ID_BYTES} bytes"))),
+        }
+    }
+
+    /// Marks a load as coordinated by this process, so that it is not aborted as an orphan.
+    pub(crate) fn coordinate(&self, id: TransactionId) -> ActiveGuard {
+        self.shared.inserts.enter(id.0)
     }
 
     /// Commit when a majority of every touched tablet has its rows, then wait a while for the load to become visible.
@@ -276,7 +306,7 @@ impl Loads {
         Ok(())
     }
 
-    /// As [`Loads::abort`], without waiting for it; if it fails, the deadline does it.
+    /// As [`Loads::abort`], without waiting for it; if it fails, the load is aborted as an orphan.
     pub fn abort_later(&self, id: TransactionId, reason: &'static str) {
         let loads = self.clone();
         self.shared.shutdown.spawn(async move {

@@ -9,6 +9,7 @@
 //! shortly after from the versions it reports. Replicas that this does not help are copied from others ([`coffer_fe_cluster::replica::repair`]).
 
 use super::Loads;
+use super::orphans::{Claims, Orphans};
 use super::publication::{Publication, Tracker, lagging};
 use coffer_fe_cluster::backends::Event;
 use coffer_fe_cluster::replica::repair::{Ended as Repaired, Repairs};
@@ -104,6 +105,7 @@ struct Publisher {
     /// Backends whose report is looked at in a tick to come.
     registered: HashMap<BackendId, u64>,
     repairs: Repairs,
+    orphans: Orphans,
     /// Backends with replicas that were repaired, and when they are told what came after.
     mended: HashMap<BackendId, Instant>,
     ticks: u64,
@@ -122,6 +124,7 @@ impl Publisher {
             proposed: HashSet::new(),
             registered: HashMap::new(),
             repairs: Repairs::default(),
+            orphans: Orphans::default(),
             mended: HashMap::new(),
             ticks: 0,
             moved: 0,
@@ -325,6 +328,7 @@ impl Publisher {
     fn tick(&mut self) {
         self.ticks += 1;
         self.expire();
+        self.abort_orphans();
         let due: Vec<BackendId> =
             self.registered.iter().filter(|(_, due)| **due <= self.ticks).map(|(backend, _)| *backend).collect();
         for backend in due {
@@ -352,19 +356,36 @@ impl Publisher {
             open.filter(|found| found.deadline_ms < now_ms).map(|found| found.id).collect()
         });
         for id in late {
-            if self.proposed.insert(id) {
-                let loads = self.loads.clone();
-                self.proposals.spawn(async move {
-                    let late = Error::timeout("timeout: the load did not finish in time");
-                    match loads.abort(id, late.message()).await {
-                        Ok(()) => loads.note_late(id.0, &late),
-                        Err(error) => {
-                            tracing::info!(transaction = %id, %error, "cannot abort a timed-out load");
-                        }
-                    }
-                    id
-                });
-            }
+            self.abort(id, Error::timeout("timeout: the load did not finish in time"));
+        }
+    }
+
+    fn abort_orphans(&mut self) {
+        let shared = &self.loads.shared;
+        let prepared = shared.meta.view(|state| {
+            let prepared = state.transactions.values().filter(|found| found.state == TransactionState::Prepared);
+            prepared.map(|found| found.id).collect()
+        });
+        let claims = Claims {
+            local: shared.inserts.ids(),
+            backends: shared.backends.coordinated(),
+            heartbeat_timeout: shared.config.heartbeat_timeout(),
+        };
+        for id in self.orphans.due(prepared, claims, Instant::now().into_std()) {
+            self.abort(id, Error::unavailable("the load lost its coordinator to a crash or failover; send it again"));
+        }
+    }
+
+    fn abort(&mut self, id: TransactionId, reason: Error) {
+        if self.proposed.insert(id) {
+            let loads = self.loads.clone();
+            self.proposals.spawn(async move {
+                match loads.abort(id, reason.message()).await {
+                    Ok(()) => loads.note_late(id.0, &reason),
+                    Err(error) => tracing::info!(transaction = %id, %error, %reason, "cannot abort a load"),
+                }
+                id
+            });
         }
     }
 

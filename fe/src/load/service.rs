@@ -69,7 +69,7 @@ impl Frontend for Service {
             timeout_s: request.timeout_s,
         };
         let begun = match checked {
-            Ok(_) => self.loads.begin(&begin).await,
+            Ok(_) => self.loads.begin_once(&request.request_id, &begin).await,
             Err(error) => Err(error),
         };
         let statement = statement(&begin.database, &begin.table, &begin.label);

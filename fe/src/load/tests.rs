@@ -67,6 +67,17 @@ async fn a_plan_says_where_rows_go_and_a_label_loads_once() {
 }
 
 #[tokio::test]
+async fn a_retried_begin_gets_the_same_transaction() {
+    let (loads, _) = loads(1).await;
+    let plan = loads.begin_once("a", &begin("l")).await.unwrap();
+    assert_eq!(loads.begin_once("a", &begin("l")).await.unwrap(), plan);
+    for other in ["b", ""] {
+        assert_eq!(loads.begin_once(other, &begin("l")).await.unwrap_err().reason(), Some(Reason::LabelRunning));
+    }
+    assert_eq!(loads.begin_once(&"x".repeat(65), &begin("m")).await.unwrap_err().kind(), ErrorKind::Invalid);
+}
+
+#[tokio::test]
 async fn what_cannot_begin_says_why() {
     let (loads, _) = loads(1).await;
     let wrong = |change: fn(&mut Begin)| {

@@ -6,6 +6,7 @@ mod disks;
 mod frontends;
 mod lost_backends;
 mod metadata;
+mod orphaned_loads;
 mod power;
 mod repair;
 mod restart;

@@ -15,7 +15,7 @@ use tonic::{Response, Status};
 
 /// A commit is tried for about a minute: a new leader is elected in seconds.
 const COMMIT: Policy = Policy { attempts: 16, first_ms: 200, max_ms: 5_000 };
-/// An abort is a courtesy: transactions that nobody ends are aborted when their time is over.
+/// If the abort is lost, the leader sees from heartbeats that the load has no coordinator, and aborts it.
 const ABORT: Policy = Policy { attempts: 3, first_ms: 100, max_ms: 400 };
 
 /// Open a transaction.

@@ -113,6 +113,7 @@ async fn attempt(deps: &StreamDeps, request: &Request, label: &str, intake: &mut
         label: label.to_owned(),
         timeout_s: request.options.timeout_s,
         client: request.client.clone(),
+        request_id: uuid::Uuid::new_v4().to_string(),
     };
     let plan = frontend::begin(&deps.load.cluster, &begin).await;
     reply.begin_txn_time_ms = millis(since.elapsed());
@@ -129,6 +130,7 @@ async fn attempt(deps: &StreamDeps, request: &Request, label: &str, intake: &mut
     };
     let transaction = plan.transaction_id;
     reply.txn_id = transaction as i64;
+    let _coordinated = deps.load.cluster.coordinated_loads().enter(transaction);
     // Not before the login: strangers take no places from those who load.
     let _place = match deps.load.place() {
         Ok(place) => place,

@@ -33,7 +33,7 @@ pub mod tasks;
 pub use brokers::BrokerStatus;
 pub use health::Fault;
 pub use hub::Event;
-pub use registry::{BackendStatus, Presence, Replica, TabletSums};
+pub use registry::{BackendStatus, Coordinated, Presence, Replica, TabletSums};
 pub use replica_locks::Kept;
 
 use crate::config::Config;
@@ -106,6 +106,11 @@ impl Backends {
     /// Whether it is there, and if not, since when.
     pub fn presence(&self, backend: BackendId) -> Presence {
         self.hub.registry.presence(backend)
+    }
+
+    /// The stream loads of each backend.
+    pub fn coordinated(&self) -> Vec<Coordinated> {
+        self.hub.registry.coordinated()
     }
 
     /// Where the backends answer that have registered at least once since this frontend leads.

@@ -28,6 +28,17 @@ pub enum Presence {
     Unknown,
 }
 
+/// The stream loads that a backend coordinates.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Coordinated {
+    /// Their transaction ids, from its last heartbeat.
+    Loads(Vec<u64>),
+    /// It runs an earlier release, or has not sent its first heartbeat.
+    NotReported,
+    /// Its control stream is down.
+    Unreachable,
+}
+
 /// What SHOW BACKENDS prints.
 #[derive(Debug, Clone, Default)]
 pub struct BackendStatus {
@@ -101,6 +112,8 @@ struct Known {
     diskless_since: Option<Instant>,
     /// Whether a full report is in since its stream is up.
     reported: bool,
+    /// From its last heartbeat on the current stream.
+    loads: Option<v1::CoordinatedLoads>,
     tablets: HashMap<TabletId, v1::TabletStat>,
     arriving: HashMap<TabletId, v1::TabletStat>,
     /// What results of tasks said since the last full report: the one on its way may be older.
@@ -201,6 +214,7 @@ impl Registry {
         self.update(backend, |known| {
             known.down_since = None;
             known.reported = false;
+            known.loads = None;
             let status = &mut known.status;
             status.alive = true;
             status.start_ms = said.start_time_ms;
@@ -245,6 +259,7 @@ impl Registry {
             known.status.tablet_count = said.tablet_count;
             known.status.disks = said.disks;
             known.status.running_tasks = said.running_tasks;
+            known.loads = said.loads;
         });
         if turned {
             self.touch();
@@ -356,6 +371,16 @@ impl Registry {
                 Some(since) => Presence::Down { since: since.elapsed() },
             },
         }
+    }
+
+    /// The stream loads of each backend.
+    pub fn coordinated(&self) -> Vec<Coordinated> {
+        let of = |known: &Known| match &known.loads {
+            _ if !known.status.alive => Coordinated::Unreachable,
+            Some(loads) => Coordinated::Loads(loads.transaction_ids.clone()),
+            None => Coordinated::NotReported,
+        };
+        self.known().values().map(of).collect()
     }
 
     /// What one backend reported about one tablet.

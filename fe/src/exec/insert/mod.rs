@@ -28,6 +28,7 @@ use coffer_proto::v1;
 use coffer_proto::v1::ingest_message::Kind;
 use coffer_proto::v1::tablets_client::TabletsClient;
 use coffer_stdx::ErrorKind;
+use coffer_stdx::active::ActiveGuard;
 use coffer_stdx::time::now_ms;
 use coffer_table::{ColumnType, Schema};
 use convert::{Filler, default_text};
@@ -223,6 +224,7 @@ struct Guard {
     loads: Loads,
     id: TransactionId,
     armed: bool,
+    _coordinated: ActiveGuard,
 }
 
 impl Guard {
@@ -230,7 +232,8 @@ impl Guard {
     async fn begin(loads: Loads, begin: Begin) -> Result<(v1::LoadPlan, Guard)> {
         let task = tokio::spawn(async move {
             let plan = loads.begin(&begin).await?;
-            let guard = Guard { loads, id: TransactionId(plan.transaction_id), armed: true };
+            let id = TransactionId(plan.transaction_id);
+            let guard = Guard { _coordinated: loads.coordinate(id), loads, id, armed: true };
             Ok((plan, guard))
         });
         task.await.map_err(|error| Error::bug(format!("INSERT: {error}")))?
@@ -241,7 +244,7 @@ impl Guard {
         if let Err(error) = &result
             && let Err(failed) = self.loads.abort(self.id, error.message()).await
         {
-            // Ended already, or the deadline ends it.
+            // Ended already, or it will be aborted as an orphan.
             tracing::debug!(transaction = %self.id, error = %failed, "abort of a failed INSERT");
         }
         result
