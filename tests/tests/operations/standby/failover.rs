@@ -16,8 +16,6 @@ const ROWS_PER_LOAD: u64 = 5;
 const WRITERS: u64 = 2;
 /// Leaves the clusters enough CPU time for their jobs.
 const LOAD_EVERY: Duration = Duration::from_millis(400);
-/// A load that a failover interrupts can hold its label until this timeout, which must be shorter than the cutover's pause.
-const LOAD_TIMEOUT_S: &str = "20";
 
 /// Clients that send each load to either cluster until one acknowledges it, or says that it has it.
 struct Writers<'a> {
@@ -50,7 +48,7 @@ impl Writers<'_> {
 
     async fn send(&self, side: usize, number: u64) -> Outcome {
         let rows = csv(number, FIRST_ROWS + number * ROWS_PER_LOAD, ROWS_PER_LOAD);
-        let request = load(self.frontends[side], &format!("load_{number}")).header("timeout", LOAD_TIMEOUT_S);
+        let request = load(self.frontends[side], &format!("load_{number}"));
         let answer = request.send(rows).await?;
         let is_committed = answer["Status"] == "Success" || answer["Status"] == "Publish Timeout";
         ensure!(is_committed || answer["ExistingJobStatus"] == "FINISHED", "{answer}");
@@ -76,6 +74,19 @@ async fn kill_leader(cluster: &Cluster, hold: PathBuf) -> Outcome {
     cluster.until_alive().await
 }
 
+/// The latest jobs and the open loads of both sides, for the message of a failure.
+async fn open_work(pair: &Pair) -> String {
+    let open_loads = "SHOW TRANSACTION FROM shop WHERE status != \"VISIBLE\" AND status != \"ABORTED\"";
+    let mut text = String::new();
+    for (side, cluster) in [("source", &pair.source), ("target", &pair.target)] {
+        for show in ["SHOW BACKUP FROM shop", "SHOW RESTORE FROM shop", open_loads] {
+            let last = cluster.sql().table(show).await.map(|mut rows| rows.pop());
+            text.push_str(&format!("{side}: {show}: {last:?}\n"));
+        }
+    }
+    text
+}
+
 async fn migrate(create_repository: &str) -> Outcome {
     let pair = Pair::start(Some(create_repository), 3).await?;
     let frontends = [pair.source.node("fe-2"), pair.target.node("fe-2")];
@@ -88,7 +99,7 @@ async fn migrate(create_repository: &str) -> Outcome {
         job_reaches(&pair.source, "BACKUP", "UPLOADING").await?;
         let restore = pair.hold("target", "DOWNLOADING")?;
         // The follower keeps running: it must yield to the cutover, and end with it.
-        let cutover = pair.spawn(&["--cutover"])?;
+        let cutover = pair.spawn(&["--cutover", "--max-pause", "180s"])?;
         eventually("the cutover takes over", LIMIT, || async {
             ensure!(definition(&pair.target).await?.contains("\"cutover "), "the follower owns the standby");
             Ok(())
@@ -97,13 +108,16 @@ async fn migrate(create_repository: &str) -> Outcome {
         kill_leader(&pair.source, backup).await?;
         job_reaches(&pair.target, "RESTORE", "DOWNLOADING").await?;
         kill_leader(&pair.target, restore).await?;
-        ended(cutover, 0).await?;
-        ended(follower, 0).await?;
+        ended(cutover, 0).await.context("the cutover")?;
+        ended(follower, 0).await.context("the follower")?;
         writers.went_on().await?;
         writers.stop.set(true);
         Ok(())
     };
-    tokio::try_join!(operate, futures::future::try_join_all((0..WRITERS).map(|_| writers.write())))?;
+    if let Err(error) = tokio::try_join!(operate, futures::future::try_join_all((0..WRITERS).map(|_| writers.write())))
+    {
+        return Err(error.context(open_work(&pair).await));
+    }
     let loads = writers.acknowledged.get();
     // As if every acknowledgement had been lost.
     for number in 0..loads {

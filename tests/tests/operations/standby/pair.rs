@@ -7,12 +7,15 @@ use coffer_tests::node::{Node, program};
 use coffer_tests::{Cluster, Outcome, eventually};
 use serde_json::Value;
 use std::path::PathBuf;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 
 /// How long a step may take on a busy machine.
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
+/// The same for a whole run of the tool. A cutover has up to eleven passes, and a cleanup.
+const RUN_LIMIT: Duration = Duration::from_secs(480);
 /// The MySQL error for a write to a read-only or standby database.
 pub(super) const READ_ONLY: u16 = 1290;
 /// Rows of `shop.sales` at the start, with ids from 0.
@@ -111,11 +114,29 @@ impl Pair {
     }
 }
 
-pub(super) async fn ended(child: Child, code: i32) -> anyhow::Result<String> {
-    let Output { status, stdout, stderr } = tokio::time::timeout(LIMIT, child.wait_with_output()).await??;
-    let said = format!("{}{}", String::from_utf8_lossy(&stderr), String::from_utf8_lossy(&stdout));
+/// Waits for the tool's exit, and returns its output. A run that does not end is killed, and the error has its output.
+pub(super) async fn ended(mut child: Child, code: i32) -> anyhow::Result<String> {
+    let (stderr, stdout) = (read_all(child.stderr.take()), read_all(child.stdout.take()));
+    let exit = async {
+        let status = tokio::time::timeout(RUN_LIMIT, child.wait()).await;
+        if status.is_err() {
+            child.kill().await?;
+        }
+        anyhow::Ok(status)
+    };
+    let (status, stderr, stdout) = tokio::try_join!(exit, stderr, stdout)?;
+    let said = format!("{stderr}{stdout}");
+    let status = status.with_context(|| format!("cofferctl still ran after {RUN_LIMIT:?}: {said}"))??;
     ensure!(status.code() == Some(code), "{status} instead of {code}: {said}");
     Ok(said)
+}
+
+async fn read_all(pipe: Option<impl AsyncRead + Unpin>) -> anyhow::Result<String> {
+    let mut text = String::new();
+    if let Some(mut pipe) = pipe {
+        pipe.read_to_string(&mut text).await?;
+    }
+    Ok(text)
 }
 
 pub(super) fn load(frontend: &Node, label: &str) -> StreamLoad {
