@@ -1,5 +1,5 @@
-//! The reference is true: every example of `docs/sql` runs against a cluster, and `docs/metrics.md` lists exactly what the
-//! three processes export.
+//! The manual is true: the examples of `docs/sql` and of the task pages run against a cluster, and `docs/metrics.md` lists
+//! exactly what the three processes export.
 
 use anyhow::Context;
 use coffer_tests::cluster::{BROKER, READY_LIMIT};
@@ -183,20 +183,115 @@ async fn the_examples_of_the_task_pages_work() -> Outcome {
         // The schedule must not fire during the test, and the AS OF time must be after the backups.
         let text = std::fs::read_to_string(docs().join(page))?;
         let text = text.replace("0 * * * *", "0 0 29 2 *").replace("2026-11-22 16:30:00", "2100-01-01 00:00:00");
-        for (fence, body) in fenced(&text) {
-            if !fence.starts_with("sql") || fence == "sql parse" {
-                continue;
-            }
-            let lines: Vec<&str> = body.lines().filter_map(|line| line.split(" -- ").next()).collect();
-            let script = lines.join("\n");
-            for statement in script.split(';').map(str::trim).filter(|statement| !statement.is_empty()) {
-                run(&cluster, &mut root, (&fence, statement), &timestamp).await.context(page)?;
-                wait_for_other_jobs(&cluster).await.with_context(|| format!("{page}: {statement}"))?;
-                count += 1;
-            }
-        }
+        count += run_script(&cluster, &statements(&text), &timestamp).await.context(page)?;
     }
     assert!(count > 30, "{count}");
+    Ok(())
+}
+
+/// The statements of a page, each with its fence. `sql parse` blocks are left to the parser's tests.
+fn statements(text: &str) -> Vec<(String, String)> {
+    let blocks = fenced(text).into_iter().filter(|(fence, _)| fence.starts_with("sql") && fence != "sql parse");
+    let split = |(fence, body): (String, String)| {
+        let lines: Vec<&str> = body.lines().filter_map(|line| line.split(" -- ").next()).collect();
+        let script = lines.join("\n").replace("\\G", ";");
+        let statements = script.split(';').map(str::trim).filter(|statement| !statement.is_empty());
+        statements.map(|statement| (fence.clone(), statement.to_owned())).collect::<Vec<_>>()
+    };
+    blocks.flat_map(split).collect()
+}
+
+/// Runs the statements in one session, waits for each one's job, and returns their number.
+async fn run_script(cluster: &Cluster, script: &[(String, String)], timestamp: &str) -> anyhow::Result<usize> {
+    anyhow::ensure!(!script.is_empty(), "no examples");
+    let mut root = cluster.sql();
+    for (fence, statement) in script {
+        run(cluster, &mut root, (fence, statement), timestamp).await?;
+        wait_for_other_jobs(cluster).await.with_context(|| statement.clone())?;
+    }
+    Ok(script.len())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_tour_prints_what_it_shows() -> Outcome {
+    let cluster = Cluster::builder().backends(2).start().await?;
+    let text = std::fs::read_to_string(docs().join("tour.md"))?;
+    let text = text.replace("/home/you/.local/share/coffer-quickstart/repos", "/backups");
+    let (create, rest) = text.split_once("\n## Back it up\n").context("the section on backups")?;
+    let (back_up, restore) = rest.split_once("\n## Drop and restore it\n").context("the section on restores")?;
+
+    run_script(&cluster, &statements(create), TIMESTAMP).await?;
+    let (_, load) = fenced(create).into_iter().find(|(fence, _)| fence == "sh").context("the stream load")?;
+    shell(&cluster, &load).await?;
+
+    let (_, session) = fenced(restore).into_iter().find(|(fence, _)| fence == "console").context("the query")?;
+    let query = session.lines().find_map(|line| line.strip_prefix("mysql> ")).context("the prompt")?;
+    let rows = session.lines().filter(|line| line.starts_with('|')).skip(1);
+    let shown: Vec<Vec<&str>> = rows.map(|row| row.trim_matches('|').split('|').map(str::trim).collect()).collect();
+    for section in [back_up, restore] {
+        run_script(&cluster, &statements(section), TIMESTAMP).await?;
+        assert_eq!(cluster.sql().table(query).await?, shown);
+    }
+    Ok(())
+}
+
+/// The statements of a page, with the test server's endpoint, buckets and keys. Each `page` gets its own prefix.
+fn on_test_server(s3: &S3, page: &str, text: &str) -> anyhow::Result<Vec<(String, String)>> {
+    let keys = format!(r#""s3.access_key" = "{}", "s3.secret_key" = "{}""#, s3.key, s3.secret);
+    let server = format!(r#""s3.endpoint" = "{}", "s3.region" = "us-east-1", "use_path_style" = "true""#, s3.endpoint);
+    let place = |bucket: &str| format!("s3://{}", s3.place(bucket, &format!("-docs-{page}")));
+    let text = text
+        .replace("s3://bucket/prefix", &place(&s3.bucket))
+        .replace("s3://locked-bucket/prefix", &place(&format!("{}-locked", s3.bucket)))
+        .replace(r#""s3.access_key" = "...", "s3.secret_key" = "...""#, &keys);
+    let mut script = statements(&text);
+    for (_, statement) in script.iter_mut().filter(|(_, statement)| statement.contains("s3://")) {
+        let properties = if statement.contains(&keys) { server.clone() } else { format!("{server}, {keys}") };
+        *statement = statement.replace(r#""s3.region" = "eu-central-1""#, &properties);
+        anyhow::ensure!(statement.contains(&server), "this example would not use the test server: {statement}");
+    }
+    Ok(script)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pages_on_repositories_and_disaster_recovery_work() -> Outcome {
+    let Some(s3) = S3::of("docs::the_pages_on_repositories_and_disaster_recovery_work") else { return Ok(()) };
+    let cluster = Cluster::builder().start().await?;
+    let mut root = cluster.sql();
+    world(&cluster, &mut root).await?;
+    for (page, repository) in [("repositories.md", "cloud"), ("encryption.md", "vault"), ("object-lock.md", "worm")] {
+        // The test's snapshot must not stay locked for a month.
+        let text = std::fs::read_to_string(docs().join(page))?.replace(r#""30d""#, r#""10s""#);
+        run_script(&cluster, &on_test_server(&s3, page, &text)?, TIMESTAMP).await.context(page)?;
+        root.run(&format!("BACKUP SNAPSHOT shop.to_{repository} TO {repository}")).await?;
+        root.job_finished("SHOW BACKUP FROM shop").await.context(page)?;
+    }
+    root.run("DROP REPOSITORY safe").await?;
+    recover_from_the_loss_of(cluster, &s3).await
+}
+
+/// Follows `disaster-recovery.md`: its preparation on `lost`, and its recovery on a new cluster.
+async fn recover_from_the_loss_of(lost: Cluster, s3: &S3) -> Outcome {
+    const PAGE: &str = "disaster-recovery.md";
+    const ROWS: &str = "SELECT * FROM shop.sales ORDER BY id";
+    // The schedule must not fire during the test.
+    let text = std::fs::read_to_string(docs().join(PAGE))?.replace("EVERY 1 HOUR", r#"CRON "0 0 29 2 *""#);
+    let (prepare, recover) = text.split_once("\n## Recover\n").context("the section on recovery")?;
+    let prepare = on_test_server(s3, PAGE, prepare)?;
+    lost.sql().run("GRANT SELECT_PRIV ON shop.* TO eve").await?;
+    run_script(&lost, &prepare, TIMESTAMP).await?;
+    let rows = lost.sql().table(ROWS).await?;
+    drop(lost);
+
+    let cluster = Cluster::builder().start().await?;
+    // "Attach the repository with the same CREATE REPOSITORY statement."
+    run_script(&cluster, &prepare[..1], TIMESTAMP).await?;
+    let snapshots = cluster.sql().query("SHOW SNAPSHOT ON safe").await?;
+    let global = snapshots.iter().find(|row| row.get("Type") == "GLOBAL").context("no global snapshot")?;
+    let recover = recover.replace("hourly__global_20261122T160000Z_5c0ffee5", global.get("Snapshot"));
+    run_script(&cluster, &statements(&recover), TIMESTAMP).await?;
+    assert_eq!(cluster.sql().as_user("eve", "x").table(ROWS).await?, rows);
+    assert_eq!(cluster.sql().query("SHOW BACKUP SCHEDULES").await?[0].get("State"), "ACTIVE");
     Ok(())
 }
 

@@ -4,6 +4,7 @@ mod accounts;
 mod defines;
 mod definitions;
 mod jobs;
+mod manual;
 mod queries;
 mod robust;
 mod schedules;
