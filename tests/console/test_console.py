@@ -156,6 +156,7 @@ class Console(unittest.TestCase):
         self.leader_change()
         self.damage()
         self.account_without_admin()
+        self.account_with_node_only()
 
     def empty_cluster(self):
         self.sql(f"CREATE USER ops IDENTIFIED BY '{PASSWORD}'")
@@ -188,6 +189,9 @@ class Console(unittest.TestCase):
             f"CREATE REPOSITORY safe WITH BROKER local_broker ON LOCATION 'file://{self.dir}/repos/safe' "
             f"PROPERTIES ('encryption.passphrase' = '{PASSWORD}')"
         )
+        self.open("/backup?database=missing")
+        self.see("Unknown database")
+        self.assertNotIn("Back up now", self.text())
         self.assertEqual(self.status("shop"), "UNPROTECTED")
         self.press("Back up now: shop")
         self.tab_to("Label")
@@ -305,6 +309,13 @@ class Console(unittest.TestCase):
         self.assertEqual(self.sql("SHOW BACKUP SCHEDULES")[0][4], "ACTIVE")
         self.sql("DROP USER reader")
         self.see("Log in to Coffer")
+
+    def account_with_node_only(self):
+        self.sql(f"CREATE USER machines IDENTIFIED BY '{PASSWORD}'")
+        self.sql("GRANT NODE_PRIV ON *.* TO machines")
+        self.log_in("machines", PASSWORD)
+        self.see("Frontends", "LEADER")
+        self.assertNotIn("Access denied", self.text())
 
 
 if __name__ == "__main__":

@@ -1,5 +1,6 @@
 //! Login, logout, cookies, CSRF checks and security headers.
 
+use crate::cluster::Identity;
 use crate::console::{Console, Visit};
 use crate::fields::Fields;
 use crate::layout;
@@ -9,16 +10,20 @@ use axum::http::header::{self, HeaderMap, HeaderValue};
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
-use coffer_stdx::Error;
+use coffer_stdx::{Error, ErrorKind};
 use maud::html;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 /// Marks the script's refreshes, which must not consume a notice.
 const REFRESH_HEADER: &str = "x-coffer-refresh";
+/// The pages that a login can lead to, each with a cheap statement that needs the same privilege.
+const FIRST_PAGES: [(&str, &str); 2] = [("/", "SHOW BACKUP SCHEDULES"), ("/nodes", "SHOW FRONTENDS")];
+/// How long a login waits for each of those statements, which may be waiting for a leader.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
@@ -122,6 +127,17 @@ pub(crate) async fn login_form() -> Response {
     login_page("", None)
 }
 
+/// The first page that is not denied to the account. If all are, the overview names the missing privilege.
+async fn first_page(console: &Console, who: &Identity) -> &'static str {
+    for (path, probe) in FIRST_PAGES {
+        match tokio::time::timeout(PROBE_TIMEOUT, console.cluster.read(who, probe)).await {
+            Ok(Err(error)) if error.kind() == ErrorKind::Denied => {}
+            _ => return path,
+        }
+    }
+    "/"
+}
+
 pub(crate) async fn log_in(
     State(console): State<Arc<Console>>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
@@ -130,8 +146,9 @@ pub(crate) async fn log_in(
     let (fields, host) = (Fields::parse(&body), client.ip().to_canonical().to_string());
     match console.cluster.log_in(fields.get("user"), fields.get("password"), &host).await {
         Ok(who) => {
+            let page = first_page(&console, &who).await;
             let token = console.sessions().open(who, Instant::now());
-            with_cookie(&console, &token, "/")
+            with_cookie(&console, &token, page)
         }
         Err(error) => login_page(fields.get("user"), Some(&error)),
     }

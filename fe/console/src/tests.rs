@@ -12,6 +12,8 @@ use std::sync::{Arc, Mutex};
 use tower::ServiceExt;
 
 const HOSTILE: &str = "<script>x</script>\"'`";
+/// The account that has only the NODE privilege.
+const NODE_USER: &str = "operator";
 
 #[derive(Default)]
 struct Fake {
@@ -28,8 +30,12 @@ impl Fake {
     }
 
     fn table(&self, who: &Identity, sql: &str) -> Result<Table> {
-        if who.user != "root" {
+        let needs_node = ["SHOW FRONTENDS", "SHOW BACKENDS", "SHOW BROKER"].contains(&sql);
+        if !(who.user == "root" || (who.user == NODE_USER && needs_node)) {
             return Err(Error::denied("Access denied; you need ADMIN"));
+        }
+        if sql.contains("`missing`") {
+            return Err(Error::not_found("Unknown database 'missing'"));
         }
         let tables = self.tables.lock().unwrap();
         Ok(tables.iter().rfind(|(start, _)| sql.starts_with(start)).map(|(_, table)| table.clone()).unwrap_or_default())
@@ -199,6 +205,25 @@ async fn an_account_without_admin_sees_the_refusal() {
         let page = browser.get(path).await;
         assert!(page.status == StatusCode::FORBIDDEN && page.text.contains("you need ADMIN"), "{path}");
     }
+}
+
+#[tokio::test]
+async fn a_login_leads_to_the_first_page_that_the_account_may_see() {
+    for (user, page) in [("root", "/"), (NODE_USER, "/nodes"), ("eve", "/")] {
+        let reply = Browser::new().post("/login", &[("user", user), ("password", "right")]).await;
+        assert_eq!(reply.headers["location"], page, "{user}");
+    }
+    assert_eq!(Browser::logged_in(NODE_USER).await.get("/nodes").await.status, StatusCode::OK);
+}
+
+#[tokio::test]
+async fn a_database_that_does_not_exist_has_no_backup_form() {
+    let browser = Browser::logged_in("root").await;
+    browser.cluster.answer("SHOW REPOSITORIES", ["RepoName"], vec![["r"]]);
+    assert!(browser.get("/backup?database=d").await.text.contains("Back up now"));
+    let page = browser.get("/backup?database=missing").await;
+    assert_eq!(page.status, StatusCode::NOT_FOUND);
+    assert!(page.text.contains("Unknown database") && !page.text.contains("Back up now"), "{}", page.text);
 }
 
 #[tokio::test]

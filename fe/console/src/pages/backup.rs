@@ -26,6 +26,9 @@ async fn render(visit: &Visit, error: Option<&Error>) -> Response {
 
 async fn content(visit: &Visit) -> Result<Markup> {
     let fields = &visit.fields;
+    let database = fields.required("database")?;
+    // Fails if the database does not exist.
+    visit.read(&sql::jobs("BACKUP", database)).await?;
     let table = visit.read("SHOW REPOSITORIES").await?;
     let writable: Vec<&str> =
         table.rows().filter(|row| row.get("IsReadOnly") != "true").map(|row| row.get("RepoName")).collect();
@@ -54,5 +57,5 @@ async fn content(visit: &Visit) -> Result<Markup> {
             div { button.primary { "Back up now" } }
         }
     };
-    Ok(layout::form(visit, "/backup", &[("database", fields.required("database")?)], inputs))
+    Ok(layout::form(visit, "/backup", &[("database", database)], inputs))
 }
