@@ -4,6 +4,7 @@ mod cutover;
 mod examples;
 mod incremental;
 mod jobs;
+mod login;
 mod migrate;
 mod operate;
 mod protection;

@@ -2,7 +2,7 @@
 
 use crate::cli::{BackupJobArgs, JobArgs, Output, RestoreJobArgs, VerifyJobArgs, VerifyMode};
 use crate::screen;
-use crate::sql::{Login, Row, Session, properties_clause};
+use crate::sql::{Row, Session, properties_clause};
 use crate::tour::job;
 use coffer_mysql::{quote, quote_identifier as name};
 use coffer_stdx::{Error, Result};
@@ -11,6 +11,14 @@ use std::process::ExitCode;
 
 /// The same as that of `repository verify`.
 const DAMAGED: u8 = 4;
+
+/// Passes on a command's outcome. With `--output json`, an error is printed in place of the job's row.
+pub(crate) fn with_json_error(args: &JobArgs, outcome: Result<ExitCode>) -> Result<ExitCode> {
+    if let (Err(error), Output::Json) = (&outcome, args.output) {
+        screen::answer_error(error);
+    }
+    outcome
+}
 
 pub(crate) async fn backup(args: &BackupJobArgs) -> Result<ExitCode> {
     let now = || format!("{}_{}", args.database, jiff::Timestamp::now().strftime("%Y%m%d_%H%M%S"));
@@ -83,8 +91,7 @@ pub(crate) async fn verify(args: &VerifyJobArgs) -> Result<ExitCode> {
 }
 
 fn connect(args: &JobArgs) -> Session {
-    let (user, password) = (args.user.clone(), args.password.clone());
-    Session::new(Login { address: args.mysql.clone(), user, password, ca: args.ca.clone() })
+    Session::new(args.login.at(&args.mysql))
 }
 
 /// Runs the statement and prints its warnings. Returns the text of its reply.

@@ -40,9 +40,9 @@ fn main() -> ExitCode {
 
 async fn run(command: cli::Command) -> Result<ExitCode> {
     match command {
-        cli::Command::Backup(args) => return jobs::backup(&args).await,
-        cli::Command::Restore(args) => return jobs::restore(&args).await,
-        cli::Command::Verify(args) => return jobs::verify(&args).await,
+        cli::Command::Backup(args) => return jobs::with_json_error(&args.job, jobs::backup(&args).await),
+        cli::Command::Restore(args) => return jobs::with_json_error(&args.job, jobs::restore(&args).await),
+        cli::Command::Verify(args) => return jobs::with_json_error(&args.job, jobs::verify(&args).await),
         cli::Command::Cluster(command) => cluster::run(command).await?,
         cli::Command::Bench(args) => bench::run(&args).await?,
         cli::Command::Tour(args) => tour::run(&args).await?,

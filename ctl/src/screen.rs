@@ -2,6 +2,7 @@
 //!
 //! A closed pipe is not an error here: who stopped reading does not want the rest.
 
+use coffer_stdx::Error;
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -21,6 +22,11 @@ pub(crate) fn line(text: &str) {
 /// One line on standard output.
 pub(crate) fn answer(text: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{text}");
+}
+
+/// An error as one JSON object on standard output.
+pub(crate) fn answer_error(error: &Error) {
+    answer(&serde_json::json!({"error": {"kind": error.kind().name(), "message": error.message()}}).to_string());
 }
 
 /// One line on standard error.

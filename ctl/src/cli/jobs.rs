@@ -1,8 +1,8 @@
 //! The options of `backup`, `restore` and `verify`.
 
+use super::login::LoginArgs;
 use super::{Output, VerifyMode, key_value};
 use clap::Args;
-use std::path::PathBuf;
 
 const HELP: &str = "\
 The command waits for the job and reports progress on standard error. Interrupting it leaves the job running; stop that with
@@ -26,22 +26,15 @@ pub(crate) struct JobArgs {
     /// MySQL address of a frontend, host:port.
     #[arg(long, default_value = "127.0.0.1:9030")]
     pub(crate) mysql: String,
-    /// User with the ADMIN privilege.
-    #[arg(long, default_value = "root")]
-    pub(crate) user: String,
-    /// Its password.
-    #[arg(long, env = "COFFER_PASSWORD", hide_env_values = true, default_value = "")]
-    pub(crate) password: String,
-    /// Connect over TLS and trust this CA certificate.
-    #[arg(long)]
-    pub(crate) ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) login: LoginArgs,
     /// The repository's name in the cluster.
     #[arg(long)]
     pub(crate) repository: String,
     /// A property of the statement, key=value, such as timeout=3600. May be repeated.
     #[arg(long = "property", value_parser = key_value)]
     pub(crate) properties: Vec<(String, String)>,
-    /// A summary, or the job's SHOW row as JSON.
+    /// A summary, or JSON: the job's SHOW row or an error.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }

@@ -1,6 +1,7 @@
 //! The command line of what operators run against deployments: doctor and completion.
 
 use super::Output;
+use super::login::LoginArgs;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -25,6 +26,7 @@ What is checked: whether every port answers from here, whether a frontend leads,
 full disks, certificates (with --ca), clock skew from this machine, repositories that brokers cannot reach,
 under-replicated tables, root or admin without a password where other machines can log in; and on this machine:
 configuration files, certificates, data directories, space, open files.
+With --ca, every port must present a certificate that this CA signed.
 
 Exit codes: 0 no problem (there may be warnings), 1 a problem, 2 the request is wrong.
 
@@ -43,16 +45,8 @@ pub(crate) struct DoctorArgs {
     /// Directory of a local cluster, instead of --mysql.
     #[arg(long, conflicts_with = "mysql")]
     pub(crate) dir: Option<PathBuf>,
-    /// User with ADMIN privilege.
-    #[arg(long, default_value = "root")]
-    pub(crate) user: String,
-    /// Its password.
-    #[arg(long, env = "COFFER_PASSWORD", hide_env_values = true, default_value = "")]
-    pub(crate) password: String,
-    /// The cluster's CA certificate (ca.pem from `cofferctl certs`). MySQL then uses TLS, and every port must
-    /// present a certificate that it signed.
-    #[arg(long)]
-    pub(crate) ca: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) login: LoginArgs,
     /// A client certificate (PEM) for the gRPC ports. Default: the one in the [tls] section of
     /// this machine's configuration.
     #[arg(long, requires_all = ["key", "ca"])]

@@ -35,8 +35,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
         None => args.mysql.clone(),
     };
     if let Some(address) = mysql {
-        let (user, password) = (args.user.clone(), args.password.clone());
-        let login = Login { address: address.clone(), user, password, ca: args.ca.clone() };
+        let login = args.login.at(&address);
         let own = args.cert.clone().zip(args.key.clone()).or_else(|| local::certificate(&args.config_dir));
         findings.extend(of_cluster(login, own, &args.config_dir).await?);
     } else {

@@ -14,7 +14,6 @@ use crate::{interrupt, screen};
 use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind, Result};
 use outcome::{Outcome, Verdict};
-use serde_json::json;
 use std::process::ExitCode;
 
 /// Run the command and print its result or its error.
@@ -33,9 +32,7 @@ pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
         Err(error) => {
             screen::complain(&format!("cofferctl: {error}"));
             if at.output == Output::Json {
-                screen::answer(
-                    &json!({"error": {"kind": error.kind().name(), "message": error.message()}}).to_string(),
-                );
+                screen::answer_error(&error);
             }
             verdict(&error).into()
         }

@@ -14,6 +14,13 @@ async fn cofferctl(cluster: &Cluster, line: &str) -> anyhow::Result<(i32, String
     Ok((output.status.code().context("killed")?, String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?))
 }
 
+/// The message of the error object that `--output json` prints.
+fn error_message(out: &str) -> anyhow::Result<String> {
+    let answer: Value = serde_json::from_str(out).with_context(|| format!("not JSON: {out:?}"))?;
+    anyhow::ensure!(answer["error"]["kind"].is_string(), "{answer}");
+    Ok(answer["error"]["message"].as_str().context("no message")?.to_owned())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn each_command_waits_for_its_job_and_exits_with_its_result() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(1).start().await?;
@@ -28,8 +35,14 @@ async fn each_command_waits_for_its_job_and_exits_with_its_result() -> Outcome {
     let job: Value = serde_json::from_str(&out)?;
     assert!(job["State"] == "FINISHED" && job["Type"] == "INCREMENTAL", "{job}");
     let label = job["SnapshotName"].as_str().context("a label")?;
-    let (code, _, err) = cofferctl(&cluster, &format!("backup --database d --label {label}")).await?;
-    assert!(code == 1 && err.contains(label), "{err}");
+    let (code, out, err) = cofferctl(&cluster, &format!("backup --database d --label {label}")).await?;
+    assert!(code == 1 && out.is_empty() && err.contains(label), "{out} {err}");
+
+    for command in ["backup --database", "restore --database", "restore --dry-run --database", "verify --label"] {
+        let (code, out, err) = cofferctl(&cluster, &format!("{command} missing --output json")).await?;
+        let message = error_message(&out).with_context(|| format!("{command}: {err}"))?;
+        assert!(code == 1 && message.contains("missing") && err.contains(&message), "{command}: {code} {out} {err}");
+    }
 
     let (code, out, err) = cofferctl(&cluster, "restore --database d --dry-run").await?;
     assert!(code == 0 && out.contains("REPLACE"), "{out} {err}");
@@ -46,7 +59,9 @@ async fn each_command_waits_for_its_job_and_exits_with_its_result() -> Outcome {
     std::fs::remove_dir_all(format!("{folder}/__coffer_repository_r/packs"))?;
     let (code, out, err) = cofferctl(&cluster, &format!("verify --label {label} --mode quick")).await?;
     assert!(code == 4 && out.contains("d.t."), "{out} {err}");
-    let (code, _, err) = cofferctl(&cluster, "restore --database d --into f --property force_download=true").await?;
+    let line = "restore --database d --into f --property force_download=true --output json";
+    let (code, out, err) = cofferctl(&cluster, line).await?;
     assert!(code == 1 && err.contains("restore was cancelled"), "{err}");
+    assert!(error_message(&out)?.contains("restore was cancelled"), "{out}");
     Ok(())
 }

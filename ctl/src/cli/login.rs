@@ -1,0 +1,27 @@
+//! The login options that `doctor`, `backup`, `restore` and `verify` share.
+
+use crate::sql::Login;
+use clap::Args;
+use std::path::PathBuf;
+
+/// Each command declares `--mysql` itself, because `doctor` has no default address.
+#[derive(Debug, Args)]
+pub(crate) struct LoginArgs {
+    /// User with the ADMIN privilege.
+    #[arg(long, default_value = "root")]
+    user: String,
+    /// Its password.
+    #[arg(long, env = "COFFER_PASSWORD", hide_env_values = true, default_value = "")]
+    password: String,
+    /// Connect over TLS and trust this CA certificate (ca.pem from `cofferctl certs`).
+    #[arg(long)]
+    ca: Option<PathBuf>,
+}
+
+impl LoginArgs {
+    /// The login to the frontend at this MySQL address.
+    pub(crate) fn at(&self, address: &str) -> Login {
+        let (user, password) = (self.user.clone(), self.password.clone());
+        Login { address: address.to_owned(), user, password, ca: self.ca.clone() }
+    }
+}
