@@ -1,20 +1,24 @@
-//! How the allocator of this process, mimalloc, gives memory back. It reads its options from the environment before anything of
-//! ours runs, so the process begins anew with them.
+//! Options of mimalloc, the allocator of this process. It reads them from the environment before `main`, so the process
+//! executes itself again with them set.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// When free memory goes back to the system, in milliseconds. Unless that is at once, it waits until the thread that freed it has
-/// more work: of a load of 327 MB 190 MiB stayed, against 70.
-const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
+const OPTIONS: [(&str, &str); 2] = [
+    // Return free memory at once. With a delay it stays until its thread has more work: 190 MiB of a 327 MB load, against 70.
+    ("MIMALLOC_PURGE_DELAY", "0"),
+    // A transparent huge page stays resident while any part of it is in use, which grows the process with each restore.
+    ("MIMALLOC_ALLOW_THP", "0"),
+];
 
-/// Become the same program with the option set, as the same process; what the operator set counts. Call it first.
+/// Replaces the process with the same program and these options, except those that the operator has set. Call it first.
 pub fn tune() {
-    if std::env::var_os(PURGE_DELAY).is_some() {
+    let missing: Vec<_> = OPTIONS.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()).collect();
+    if missing.is_empty() {
         return;
     }
     if let Ok(program) = std::env::current_exe() {
-        // It returns only when that failed; then memory stays a little longer.
-        let _ = Command::new(program).args(std::env::args_os().skip(1)).env(PURGE_DELAY, "0").exec();
+        // It returns only on failure, and then the defaults apply.
+        let _ = Command::new(program).args(std::env::args_os().skip(1)).envs(missing).exec();
     }
 }

@@ -212,12 +212,13 @@ impl Blob {
         Ok(())
     }
 
-    /// Have the disk begin with what was written, when there is so much.
+    /// Starts the write-back of the new bytes, when there are this many. The hint covers the whole file, which also drops
+    /// the pages already on disk: a restore then recycles a few pages instead of filling the page cache.
     fn send_on(&mut self, at_least: u64) {
         let written = self.wants[0].length - self.left;
         if written - self.sent_on >= at_least {
             for (file, _) in &self.files {
-                fsx::begin_write_back(file, self.sent_on, written - self.sent_on);
+                fsx::begin_write_back(file, 0, written);
             }
             self.sent_on = written;
         }
