@@ -10,12 +10,11 @@ use coffer_tests::{Cluster, Outcome, eventually};
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;
-use tokio::time::MissedTickBehavior;
 
 const ROWS_PER_LOAD: u64 = 5;
 const WRITERS: u64 = 2;
-/// Leaves the clusters enough CPU time for their jobs.
-const LOAD_EVERY: Duration = Duration::from_millis(400);
+/// A writer's rest after each load, which leaves the clusters CPU time for their jobs on a busy machine too.
+const REST: Duration = Duration::from_millis(800);
 
 /// Clients that send each load to either cluster until one acknowledges it, or says that it has it.
 struct Writers<'a> {
@@ -27,10 +26,7 @@ struct Writers<'a> {
 
 impl Writers<'_> {
     async fn write(&self) -> Outcome {
-        let mut pace = tokio::time::interval(LOAD_EVERY);
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !self.stop.get() {
-            pace.tick().await;
             let number = self.started.replace(self.started.get() + 1);
             eventually("a load is acknowledged", LIMIT, || async {
                 let on_source = self.send(0, number).await;
@@ -42,6 +38,7 @@ impl Writers<'_> {
             })
             .await?;
             self.acknowledged.set(self.acknowledged.get() + 1);
+            tokio::time::sleep(REST).await;
         }
         Ok(())
     }
