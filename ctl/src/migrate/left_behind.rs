@@ -5,6 +5,7 @@ use super::plan::Request;
 use super::side::Cluster;
 use crate::sql::Row;
 use coffer_stdx::Result;
+use std::collections::HashSet;
 
 /// Names in one entry of the list.
 const MAX_NAMES: usize = 50;
@@ -66,14 +67,17 @@ async fn accounts(source: &mut Cluster, target: &mut Cluster) -> Result<Vec<Stri
     let mut entries = Vec::new();
     for (kind, show, column) in [("users", "SHOW ALL GRANTS", "UserIdentity"), ("roles", "SHOW ROLES", "Name")] {
         let (here, there) = (source.query(show).await?, target.query(show).await?);
-        // Who holds a role shows in the users' rows.
-        let same =
-            |one: &Row, other: &Row| one.cells().iter().zip(other.cells()).all(|(a, b)| a == b || a.0 == "Users");
-        let missing = here.iter().filter(|row| !there.iter().any(|other| same(row, other)));
+        let there: HashSet<_> = there.iter().map(grants).collect();
+        let missing = here.iter().filter(|row| !there.contains(&grants(row)));
         let what = format!("{kind} that the target lacks or has with other grants (see --accounts)");
         entries.extend(entry(&what, missing.map(|row| row.get(column))));
     }
     Ok(entries)
+}
+
+/// A row without the members of a role, which show in the users' rows.
+fn grants(row: &Row) -> Vec<&Option<String>> {
+    row.cells().iter().filter(|(column, _)| column != "Users").map(|(_, value)| value).collect()
 }
 
 async fn tables(source: &mut Cluster, request: &Request) -> Result<Vec<String>> {
