@@ -39,9 +39,11 @@ impl LoadWriter {
         Ok(disk.layout().staged_tablet(self.transaction, tablet))
     }
 
-    /// Loads that come faster than compaction merges them would make every read slow.
+    /// Loads that come faster than compaction merges them would make every read slow. Rowsets that boundaries keep apart do
+    /// not count: those of a standby cannot be merged until a load has replaced its boundaries.
     fn check_rowsets(&self, tablet: u64) -> Result<()> {
-        let count = self.store.tablet(tablet).map_or(0, |tablet| tablet.meta().rowsets.len());
+        let meta = self.store.tablet(tablet).map(|tablet| tablet.meta());
+        let count = meta.map_or(0, |meta| meta.rowsets.len().saturating_sub(meta.boundaries.len()));
         if count < MAX_ROWSETS {
             return Ok(());
         }

@@ -123,6 +123,22 @@ async fn a_standby_is_not_compacted_and_hashes_a_file_again_once_it_was_modified
 }
 
 #[tokio::test]
+async fn a_standby_with_too_many_rowsets_takes_the_load_that_lets_compaction_start() {
+    let backend = Backend::new().await;
+    backend.load(2, 2, &[(10, &[1])]);
+    let (store, mut meta) = (&backend.ctx.store, TabletMeta::clone(&backend.meta(10)));
+    let files = meta.rowsets[0].files.clone();
+    (0..crate::limits::MAX_ROWSETS).for_each(|_| meta = meta.next(files.clone()));
+    let takes_load = |transaction, meta: &TabletMeta| {
+        store.tablet(10).unwrap().replace(meta.clone());
+        LoadWriter::begin(store, transaction).unwrap().dir(10).map(drop).map_err(|error| error.kind())
+    };
+    assert_eq!(takes_load(3, &meta), Err(ErrorKind::Limit));
+    meta.boundaries = meta.rowsets.iter().map(|rowset| rowset.to).collect();
+    assert_eq!(takes_load(4, &meta), Ok(()));
+}
+
+#[tokio::test]
 async fn later_loads_are_not_merged_into_what_was_restored() {
     let backend = Backend::new().await;
     backend.restore(backend.download_work(&backed_up(&backend).await, &ALL)).await;
