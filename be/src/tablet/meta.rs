@@ -330,6 +330,19 @@ mod tests {
         }
     }
 
+    /// The stored form of the optional fields that format 1 gained after b35f628. Never change it.
+    const GOLDEN_OPTIONAL_FIELDS: &str = r#","boundaries":[2],"provenance":{"source_key":9,"version":2,"pieces":[{"from":2,"to":2,"digest":18446744073709551616}],"downloaded":3,"peer_copied":4,"reused":5}}"#;
+
+    #[test]
+    fn boundaries_and_provenance_keep_their_stored_form() {
+        let plain = serde_json::to_string(&tablet().next(vec![file(1)])).unwrap();
+        let stored = format!("{}{GOLDEN_OPTIONAL_FIELDS}", plain.strip_suffix('}').unwrap());
+        let meta: TabletMeta = serde_json::from_str(&stored).unwrap();
+        let bytes = meta.encode().unwrap();
+        assert_eq!(&bytes[HEADER_BYTES..], stored.as_bytes());
+        assert_eq!(TabletMeta::decode(&bytes).unwrap(), meta);
+    }
+
     #[test]
     fn a_newer_format_is_refused_by_name() {
         let mut bytes = tablet().encode().unwrap();
