@@ -45,9 +45,10 @@ pub(crate) async fn run(args: &CutoverArgs) -> Result<()> {
     };
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-cutover-{}-{}", crate::tour::seconds_now(), std::process::id());
-    let (source_home, source) = cluster::create(&up("source", args.port_base), true).await?;
+    // Compaction stays on, or the writer would reach the limit of rowsets.
+    let (source_home, source) = cluster::create(&up("source", args.port_base), false).await?;
     let measured = async {
-        let (target_home, target) = cluster::create(&up("target", args.port_base + PORTS), true).await?;
+        let (target_home, target) = cluster::create(&up("target", args.port_base + PORTS), false).await?;
         let stage = Stage { args, source: &source, target: &target, store: &*store, folder: &folder };
         let measured = interrupt::unless(stage.measure()).await;
         measured.and(cluster::destroy(&target_home, &target).await)
