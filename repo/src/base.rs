@@ -9,8 +9,9 @@ use coffer_stdx::{ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 
-/// A pack is sparse if less than one part in this many is referenced and it wastes at least [`MIN_SPARSE_WASTE`].
+/// A pack is sparse if less than one part in this many is referenced.
 const SPARSE_RATIO: u64 = 3;
+/// Sparse packs are left alone until they waste this much together. A floor for each pack would let small ones pile up.
 const MIN_SPARSE_WASTE: u64 = 8 << 20;
 
 /// What the bases of a backup offer.
@@ -68,12 +69,37 @@ impl Repository {
         }
         let stored = self.packs_of(&all.jobs()).await?;
         index.unusable = all.unusable(&unusable, &stored);
-        for (pack, usage) in &all.packs {
-            let size = stored.get(pack).map_or(0, |stat| stat.bytes);
-            if usage.bytes < size / SPARSE_RATIO && size - usage.bytes >= MIN_SPARSE_WASTE {
-                index.sparse.insert(*pack);
-            }
-        }
+        let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
+        let usage = all.packs.iter().map(|(id, usage)| PackUse { id: *id, size: size(id), referenced: usage.bytes });
+        index.sparse = sparse_packs(usage);
         Ok(index)
+    }
+}
+
+struct PackUse {
+    id: PackId,
+    size: u64,
+    referenced: u64,
+}
+
+fn sparse_packs(packs: impl Iterator<Item = PackUse>) -> BTreeSet<PackId> {
+    let sparse: Vec<PackUse> = packs.filter(|pack| pack.referenced < pack.size / SPARSE_RATIO).collect();
+    let waste = sparse.iter().map(|pack| pack.size - pack.referenced).fold(0, u64::saturating_add);
+    sparse.iter().filter(|_| waste >= MIN_SPARSE_WASTE).map(|pack| pack.id).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PackPrefix;
+
+    #[test]
+    fn small_sparse_packs_age_out_once_they_waste_enough_together() {
+        let ids: Vec<PackId> = (0..10).map(|_| PackId::random(PackPrefix::random(), 0)).collect();
+        let pack = |id: &PackId, referenced| PackUse { id: *id, size: 1 << 20, referenced };
+        let beside_a_dense_one =
+            |sparse: &[PackId]| sparse_packs(sparse.iter().map(|id| pack(id, 1_000)).chain([pack(&ids[9], 400_000)]));
+        assert_eq!(beside_a_dense_one(&ids[..8]), BTreeSet::new());
+        assert_eq!(beside_a_dense_one(&ids[..9]), ids[..9].iter().copied().collect());
     }
 }
