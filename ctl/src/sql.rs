@@ -179,7 +179,7 @@ impl Session {
         let connecting = tokio::time::timeout(CONNECT_LIMIT, Conn::new(self.login.opts()?));
         match connecting.await {
             Ok(Ok(conn)) => Ok(conn),
-            Ok(Err(error)) => Err(classify(&error, format!("connect to the frontend at {address}: {error}"))),
+            Ok(Err(error)) => Err(classify(&error, format!("connect to the frontend at {address}: {}", cause(&error)))),
             Err(_) => Err(Error::timeout(format!("the frontend at {address} does not answer"))),
         }
     }
@@ -191,6 +191,14 @@ fn beginning(statement: &str) -> String {
     words.collect::<Vec<_>>().join(" ").chars().take(STATEMENT_CHARS).collect()
 }
 
+/// The driver's message without the "Input/output error" prefix that it puts twice before a socket error.
+fn cause(error: &mysql_async::Error) -> String {
+    match error {
+        mysql_async::Error::Io(mysql_async::IoError::Io(error)) => error.to_string(),
+        other => other.to_string(),
+    }
+}
+
 fn failed(statement: &str, error: &mysql_async::Error) -> Error {
     let shown = beginning(statement);
     match error {
@@ -198,7 +206,7 @@ fn failed(statement: &str, error: &mysql_async::Error) -> Error {
             let text = format!("{shown}: ERROR {} ({}): {}", server.code, server.state, server.message);
             classify(error, text)
         }
-        other => classify(other, format!("{shown}: {other}")),
+        other => classify(other, format!("{shown}: {}", cause(other))),
     }
 }
 
