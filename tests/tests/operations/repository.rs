@@ -295,7 +295,11 @@ async fn damage_is_named_and_the_other_tables_are_exported() -> Outcome {
     of_two("__meta_")?.iter().try_for_each(std::fs::remove_file)?;
     tool.run("show --snapshot two").await?.says(4, "__meta_");
     of_two("__info_")?.iter().try_for_each(|path| std::fs::write(path, "{}"))?;
-    assert_eq!(each(&tool.run("list --output json").await?.json(4)["snapshots"], "status"), ["ok", "damaged"]);
+    // Within one second the order comes from the info objects, so it is not defined here.
+    let listed = &tool.run("list --output json").await?.json(4)["snapshots"];
+    let mut statuses: Vec<_> = each(listed, "snapshot").into_iter().zip(each(listed, "status")).collect();
+    statuses.sort_unstable();
+    assert_eq!(statuses, [("one", "ok"), ("two", "damaged")]);
     Ok(())
 }
 
