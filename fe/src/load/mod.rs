@@ -6,9 +6,10 @@
 //! ([`publisher`], [`publication`]) and makes the load visible when a majority of every tablet has its new version.
 //!
 //! What a crash leaves: before the commit, staged rows on backends, which are discarded when the leader aborts the load
-//! ([`orphans`]). After it, a committed transaction that the next leader publishes. A backend that was away is told when it registers: staged rows
-//! are published or discarded, versions it missed are published in order. A replica that never got the rows of a load does
-//! not advance past it; it answers no reads of later versions until it is repaired ([`coffer_fe_cluster::replica::repair`]).
+//! ([`orphans`]). After it, a committed transaction that the next leader publishes. A backend that was away is told when it
+//! registers: staged rows are published or discarded, versions it missed are published in order. A replica that never got the
+//! rows of a load does not advance past it; it answers no reads of later versions until it is repaired
+//! ([`coffer_fe_cluster::replica::repair`]).
 //!
 //! A two-phase load stops after its first half: precommitted, its rows durable where a commit needs them, until the client
 //! says commit or abort ([`two_phase`]) or its time is over.
@@ -51,10 +52,11 @@ use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 use ledger::Ledger;
+use orphans::Claims;
 use quorum::Verdict;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -100,6 +102,8 @@ struct Shared {
     ledger: Ledger,
     /// The transactions of the INSERT statements that run here.
     inserts: Active,
+    /// Open loads that were begun here without a request id. Their callers do not report them in heartbeats.
+    unreported: Mutex<BTreeSet<TransactionId>>,
 }
 
 /// Start the publisher and the drain of leaving and lost backends; ends with `shutdown`.
@@ -138,6 +142,7 @@ impl Loads {
             replicas,
             ledger,
             inserts: Active::default(),
+            unreported: Mutex::default(),
         };
         Loads { shared: Arc::new(shared) }
     }
@@ -204,10 +209,31 @@ impl Loads {
     /// As [`Loads::begin`]; a retry with the same request id gets the same transaction. Earlier releases send no id.
     async fn begin_once(&self, request_id: &str, begin: &Begin) -> Result<v1::LoadPlan> {
         match request_id.len() {
-            0 => self.begin(begin).await,
+            0 => self.begin(begin).await.inspect(|plan| {
+                let mut unreported = self.shared.unreported.lock().unwrap_or_else(PoisonError::into_inner);
+                unreported.insert(TransactionId(plan.transaction_id));
+            }),
             1..=MAX_REQUEST_ID_BYTES => Request::new(format!("load/{request_id}")).scope(self.begin(begin)).await,
             _ => Err(Error::invalid(format!("the request id of a load may have at most {MAX_REQUEST_ID_BYTES} bytes"))),
         }
+    }
+
+    /// The loads in PREPARE that need a coordinator, and what the coordinators claim.
+    fn claims(&self) -> (Vec<TransactionId>, Claims) {
+        let shared = &self.shared;
+        // Locked before the state is read, so that a load begun meanwhile is not forgotten.
+        let mut unreported = shared.unreported.lock().unwrap_or_else(PoisonError::into_inner);
+        let prepared: BTreeSet<TransactionId> = shared.meta.view(|state| {
+            let prepared = state.transactions.values().filter(|found| found.state == TransactionState::Prepared);
+            prepared.map(|found| found.id).collect()
+        });
+        unreported.retain(|id| prepared.contains(id));
+        let claims = Claims {
+            local: shared.inserts.ids(),
+            backends: shared.backends.coordinated(),
+            heartbeat_timeout: shared.config.heartbeat_timeout(),
+        };
+        (prepared.difference(&unreported).copied().collect(), claims)
     }
 
     /// Marks a load as coordinated by this process, so that it is not aborted as an orphan.

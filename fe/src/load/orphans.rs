@@ -1,8 +1,8 @@
 //! Finds loads in PREPARE that nobody coordinates. Pure.
 //!
 //! A load is orphaned when its backend or the leader running its INSERT dies, or when a failover loses the reply to its
-//! begin or its abort. It would hold its label, and delay cutovers and replica moves, until its timeout. Aborting it is
-//! always safe: if a coordinator does turn up, its commit fails and the client gets an error.
+//! begin or its abort. It would hold its label, and delay cutovers and replica moves, until its timeout. If a coordinator
+//! turns up after the abort, its commit fails and the client gets an error.
 
 use coffer_fe_cluster::backends::Coordinated;
 use coffer_proto::ids::TransactionId;

@@ -9,7 +9,7 @@
 //! shortly after from the versions it reports. Replicas that this does not help are copied from others ([`coffer_fe_cluster::replica::repair`]).
 
 use super::Loads;
-use super::orphans::{Claims, Orphans};
+use super::orphans::Orphans;
 use super::publication::{Publication, Tracker, lagging};
 use coffer_fe_cluster::backends::Event;
 use coffer_fe_cluster::replica::repair::{Ended as Repaired, Repairs};
@@ -361,16 +361,7 @@ impl Publisher {
     }
 
     fn abort_orphans(&mut self) {
-        let shared = &self.loads.shared;
-        let prepared = shared.meta.view(|state| {
-            let prepared = state.transactions.values().filter(|found| found.state == TransactionState::Prepared);
-            prepared.map(|found| found.id).collect()
-        });
-        let claims = Claims {
-            local: shared.inserts.ids(),
-            backends: shared.backends.coordinated(),
-            heartbeat_timeout: shared.config.heartbeat_timeout(),
-        };
+        let (prepared, claims) = self.loads.claims();
         for id in self.orphans.due(prepared, claims, Instant::now().into_std()) {
             self.abort(id, Error::unavailable("the load lost its coordinator to a crash or failover; send it again"));
         }

@@ -78,6 +78,17 @@ async fn a_retried_begin_gets_the_same_transaction() {
 }
 
 #[tokio::test]
+async fn only_a_load_with_a_request_id_needs_a_coordinator() {
+    let (loads, _) = loads(1).await;
+    let reported = loads.begin_once("a", &begin("new")).await.unwrap();
+    let unreported = loads.begin_once("", &begin("old")).await.unwrap();
+    assert_eq!(loads.claims().0, [TransactionId(reported.transaction_id)]);
+    loads.abort(TransactionId(unreported.transaction_id), "done").await.unwrap();
+    loads.claims();
+    assert!(loads.shared.unreported.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn what_cannot_begin_says_why() {
     let (loads, _) = loads(1).await;
     let wrong = |change: fn(&mut Begin)| {
