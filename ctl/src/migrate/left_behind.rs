@@ -67,17 +67,19 @@ async fn accounts(source: &mut Cluster, target: &mut Cluster) -> Result<Vec<Stri
     let mut entries = Vec::new();
     for (kind, show, column) in [("users", "SHOW ALL GRANTS", "UserIdentity"), ("roles", "SHOW ROLES", "Name")] {
         let (here, there) = (source.query(show).await?, target.query(show).await?);
-        let there: HashSet<_> = there.iter().map(grants).collect();
-        let missing = here.iter().filter(|row| !there.contains(&grants(row)));
+        // A newer release may have more trailing columns.
+        let width = here.iter().chain(&there).map(|row| row.cells().len()).min().unwrap_or(0);
+        let there: HashSet<_> = there.iter().map(|row| grants(row, width)).collect();
+        let missing = here.iter().filter(|row| !there.contains(&grants(row, width)));
         let what = format!("{kind} that the target lacks or has with other grants (see --accounts)");
         entries.extend(entry(&what, missing.map(|row| row.get(column))));
     }
     Ok(entries)
 }
 
-/// A row without the members of a role, which show in the users' rows.
-fn grants(row: &Row) -> Vec<&Option<String>> {
-    row.cells().iter().filter(|(column, _)| column != "Users").map(|(_, value)| value).collect()
+/// The first `width` cells of a row, without the members of a role, which show in the users' rows.
+fn grants(row: &Row, width: usize) -> Vec<&Option<String>> {
+    row.cells().iter().take(width).filter(|(column, _)| column != "Users").map(|(_, value)| value).collect()
 }
 
 async fn tables(source: &mut Cluster, request: &Request) -> Result<Vec<String>> {
