@@ -1,10 +1,10 @@
-//! The current binaries open the metadata, tablets and repository that release b35f628 wrote (`tests/golden/b35f628`).
+//! The current binaries open the metadata, tablets and repositories that each release wrote (`tests/golden`).
 
 use anyhow::{Context, ensure};
 use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::http::StreamLoad;
 use coffer_tests::{Cluster, Outcome, Sql, crate_dir, eventually};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::Path;
 use std::process::Command;
@@ -94,9 +94,9 @@ async fn restore(sql: &mut Sql, label: &str, database: &str, reference: &str) ->
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_b35f628_keeps_its_rows_accounts_and_jobs() -> Outcome {
-    let golden = crate_dir().join("golden/b35f628");
+/// Start the current binaries on a release's fixture and compare the recorded results. Drop the cluster before the fixture.
+async fn open(release: &str) -> anyhow::Result<(Fixture, Cluster)> {
+    let golden = crate_dir().join("golden").join(release);
     let fixture = Fixture::unpack(&golden.join("cluster.tar.gz"))?;
     let cluster = fixture.start().await?;
     until_alive(&cluster).await?;
@@ -105,7 +105,11 @@ async fn a_cluster_of_b35f628_keeps_its_rows_accounts_and_jobs() -> Outcome {
         // Sizes and replica states arrive with the backend's first report.
         eventually("the recorded result", READY_LIMIT, || compare(&cluster, statement, rows)).await?;
     }
+    Ok((fixture, cluster))
+}
 
+/// Use the accounts, snapshots, recycle bin and tables that every fixture has.
+async fn use_shop(cluster: &Cluster) -> Outcome {
     let mut eve = cluster.sql().as_user("eve", "sesam");
     assert_eq!(eve.scalar("SELECT count(*) FROM shop.sales").await?, "3");
     assert_eq!(eve.error("SELECT * FROM shop.totals").await?.code, 1142);
@@ -128,4 +132,65 @@ async fn a_cluster_of_b35f628_keeps_its_rows_accounts_and_jobs() -> Outcome {
     // Both names still map to one folder.
     assert_eq!(sql.timestamp("mirror", "upgraded").await?, sql.timestamp("attached", "upgraded").await?);
     restore(&mut sql, "upgraded", "late", "shop").await
+}
+
+/// The labels of the schedule's snapshots in the fixture of 1a5e5d1.
+async fn scheduled_snapshots(sql: &mut Sql) -> anyhow::Result<BTreeSet<String>> {
+    let rows = sql.query("SHOW SNAPSHOT ON rotation").await?;
+    Ok(rows.iter().map(|row| row.get("Snapshot").to_owned()).collect())
+}
+
+/// Run that schedule once, including its retention.
+async fn run_schedule(cluster: &Cluster) -> Outcome {
+    let before = cluster.sql().query("SHOW BACKUP SCHEDULES").await?;
+    let previous = before[0].get("LastSnapshot");
+    cluster.sql().run("RUN BACKUP SCHEDULE rare").await?;
+    eventually("the run and its retention end", READY_LIMIT, || async {
+        let rows = cluster.sql().query("SHOW BACKUP SCHEDULES").await?;
+        ensure!(rows[0].get("Activity") == "IDLE" && rows[0].get("LastSnapshot") != previous, "{rows:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_b35f628_keeps_its_rows_accounts_and_jobs() -> Outcome {
+    let (_fixture, cluster) = open("b35f628").await?;
+    use_shop(&cluster).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_1a5e5d1_keeps_its_rows_holds_encryption_and_standby() -> Outcome {
+    let (_fixture, cluster) = open("1a5e5d1").await?;
+    use_shop(&cluster).await?;
+
+    let mut sql = cluster.sql();
+    sql.run(r#"RESTORE SNAPSHOT depot_copy.changes FROM vault PROPERTIES ("force_download" = "true")"#).await?;
+    sql.job_finished("SHOW RESTORE FROM depot_copy").await?;
+    for table in ["items", "moves", "sites"] {
+        let select = |database: &str| format!("SELECT * FROM {database}.{table} ORDER BY id");
+        assert_eq!(sql.query(&select("depot_copy")).await?, sql.query(&select("depot")).await?, "{table}");
+    }
+    sql.run("VERIFY REPOSITORY vault").await?;
+    assert_eq!(sql.job_finished("SHOW VERIFY ON vault").await?.get("Status"), "[OK]");
+
+    let refusal = sql.error("DROP SNAPSHOT base ON vault").await?;
+    assert!(refusal.message.contains("hold"), "{refusal:?}");
+    assert_eq!(sql.error("DELETE FROM depot.items WHERE id = 1").await?.code, 1290);
+    assert_eq!(sql.error("DELETE FROM standby.items WHERE id = 1").await?.code, 1290);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scheduled_snapshots_of_1a5e5d1_keep_expiring() -> Outcome {
+    let (_fixture, cluster) = open("1a5e5d1").await?;
+    let mut sql = cluster.sql();
+    let old = scheduled_snapshots(&mut sql).await?;
+    assert_eq!(old.len(), 3, "{old:?}");
+    for left in [2, 1, 0] {
+        run_schedule(&cluster).await?;
+        let now = scheduled_snapshots(&mut sql).await?;
+        assert_eq!((now.len(), now.intersection(&old).count()), (3, left), "{now:?}, before the upgrade {old:?}");
+    }
+    Ok(())
 }
