@@ -1,0 +1,50 @@
+"""The registry of steps, and the plan that a seed makes of them."""
+
+import random
+from dataclasses import dataclass
+
+ORDINARY_STEPS, ACCIDENTS = 6, 2
+
+STEPS = {}
+
+
+class Skipped(Exception):
+    """This machine cannot run the step."""
+
+
+@dataclass(frozen=True)
+class Step:
+    run: object
+    weight: int
+    accident: bool
+
+
+def step(weight=1, accident=False):
+    """Register a function of a `World` as a step. It must work in any state, and take all its choices from `world.random`."""
+
+    def register(function):
+        STEPS[function.__name__] = Step(function, weight, accident)
+        return function
+
+    return register
+
+
+@dataclass(frozen=True)
+class Plan:
+    backends: int
+    brokers: int
+    keep_last: int
+    steps: list
+
+
+def plan_of(seed):
+    choices = random.Random(seed)
+
+    def draw(count, accident):
+        names = sorted(name for name in STEPS if STEPS[name].accident == accident)
+        return choices.choices(names, [STEPS[name].weight for name in names], k=count)
+
+    backends, brokers, keep_last = choices.choice([1, 1, 1, 2]), choices.choice([0, 0, 1]), choices.choice([1, 2])
+    steps = draw(ORDINARY_STEPS, accident=False) + draw(ACCIDENTS, accident=True)
+    choices.shuffle(steps)
+    return Plan(backends, brokers, keep_last, steps)

@@ -1,0 +1,207 @@
+"""Operations that change the cluster and the model together. Steps are made of these."""
+
+import collections
+import itertools
+import random
+from decimal import Decimal
+
+from client import Failure, require, wait_for
+from model import Model, difference
+
+COLUMNS = "k, price, amount, note"
+BACKUPS = "SHOW BACKUP FROM shop"
+# The Status of a removed snapshot whose packs are kept until every other snapshot can be read.
+PARTLY_DELETED = "ERROR: No info file found"
+
+
+class World:
+    """The database `shop`, the repository `safe` and the schedule `nightly`, with their model."""
+
+    def __init__(self, cluster, keep_last):
+        self.cluster = cluster
+        self.sql = cluster.sql
+        self.model = Model(keep_last)
+        self.folder = cluster.repos / "safe" / "__coffer_repository_safe"
+        # The runner seeds it for each step.
+        self.random = random.Random()
+        self.trace = []
+        self.counts = collections.Counter()
+        # The repository is full or partly unreadable, so jobs and deletions may fail.
+        self.impaired = False
+        self._keys = itertools.count(1)
+        self._names = itertools.count(1)
+
+    def create(self):
+        self.sql.query("CREATE DATABASE shop")
+        columns = "k INT NOT NULL, price DECIMAL(6,2), amount INT, note VARCHAR(40)"
+        for table, key, buckets in (("events", "DUPLICATE", 1), ("stock", "UNIQUE", 2)):
+            self.sql.query(f"CREATE TABLE shop.{table} ({columns}) {key} KEY (k) DISTRIBUTED BY HASH (k) BUCKETS {buckets}")
+            self.insert(table)
+        self.attach("safe")
+        properties = f'PROPERTIES ("keep_last" = "{self.model.keep_last}")'
+        self.sql.query(f"CREATE BACKUP SCHEDULE nightly FOR DATABASE shop TO safe EVERY 1 DAY {properties}")
+
+    def attach(self, repository):
+        access = "BROKER local_broker" if self.cluster.brokers else "LOCAL"
+        self.sql.query(f'CREATE REPOSITORY {repository} WITH {access} ON LOCATION "file://{self.cluster.repos / repository}"')
+
+    def log(self, text):
+        self.trace.append(f"    {text}")
+
+    def new_name(self, prefix):
+        return f"{prefix}{next(self._names)}"
+
+    def rows(self, database, table):
+        return [tuple(row.values()) for row in self.sql.read(f"SELECT {COLUMNS} FROM {database}.{table}")]
+
+    def insert(self, table):
+        """Load a few new rows. In `stock`, also overwrite one."""
+        rows = self.model.state.tables[table]
+        keys = [next(self._keys) for _ in range(self.random.randint(1, 4))]
+        if table == "stock" and rows:
+            keys.append(self.random.choice(sorted(rows)))
+        number = self.random.randrange
+        new = {key: (key, Decimal(number(1, 99999)) / 100, number(1000), f"{number(1 << 64):x}") for key in keys}
+        values = ", ".join(f"({key}, {price}, {amount}, '{note}')" for key, price, amount, note in new.values())
+        self.log(f"insert keys {keys} into {table}")
+        self._write(table, f"INSERT INTO shop.{table} ({COLUMNS}) VALUES {values}", rows | new)
+
+    def delete(self, table, below):
+        self.log(f"delete keys below {below} from {table}")
+        left = {key: row for key, row in self.model.state.tables[table].items() if key >= below}
+        self._write(table, f"DELETE FROM shop.{table} WHERE k < {below}", left)
+
+    def _write(self, table, statement, result):
+        """Send a load until it has taken effect. One that fails must take effect entirely or not at all."""
+        for _ in range(5):
+            error = self.sql.attempt(statement)
+            if error:
+                self.log(f"failed: {error}")
+                # Loads become visible in order, so an acknowledged no-op settles the failed one.
+                wait_for(f"{table} to take loads", lambda: [self.sql.query(f"DELETE FROM shop.{table} WHERE k < 0")])
+                found = self.rows("shop", table)
+            if not error or not difference(result, found):
+                self.model.set_rows(table, result)
+                return
+            changed = difference(self.model.state.tables[table], found)
+            require(not changed, f"acknowledged rows: a failed load changed {table}: {changed}")
+        raise Failure(f"a load failed five times: {error}")
+
+    def widen(self, table):
+        """Give `price` another decimal place, which changes the stored numbers and not their values."""
+        price = next(row for row in self.sql.read(f"DESC shop.{table}") if row["Field"] == "price")
+        scale = int(price["Type"].rstrip(")").split(",")[1]) + 1
+        self.log(f"widen {table}.price to scale {scale}")
+        self.sql.query(f"ALTER TABLE shop.{table} MODIFY COLUMN price DECIMAL({scale + 4},{scale})")
+        self.sql.query(f"ALTER TABLE shop.{table} MODIFY COLUMN amount BIGINT")
+
+    def begin_backup(self, kind=None):
+        """Submit a backup. Returns a function that waits for its end and returns its snapshot, if it has one."""
+        label, kind = self.new_name("manual"), kind or self.random.choice(["full", "incremental", "incremental"])
+        tables = self.model.save().tables
+        self.log(f"{kind} backup {label}")
+        refusal = self._submit(f'BACKUP SNAPSHOT shop.{label} TO safe PROPERTIES ("type" = "{kind}")')
+
+        def finish():
+            job = {"State": "refused", "Status": refusal} if refusal else self.sql.job_end(BACKUPS)
+            if job["State"] == "FINISHED":
+                return self.model.add_snapshot(label, tables, kind == "incremental")
+            self.tolerate(f"backup {label}", job["Status"])
+            return None
+
+        return finish
+
+    def backup(self):
+        return self.begin_backup()()
+
+    def _submit(self, statement):
+        """Submit a job of `shop`, whose previous job may still be cleaning up. Returns the refusal, if any."""
+        refusal = None
+
+        def decided():
+            nonlocal refusal
+            refusal = self.sql.attempt(statement)
+            return not refusal or "Can only run one backup or restore job" not in refusal
+
+        wait_for("the previous job to clean up", decided)
+        return refusal
+
+    def wait_for_backup_state(self, state):
+        wait_for(f"the backup to reach {state}", lambda: self.sql.query(BACKUPS)[-1]["State"] == state)
+
+    def tolerate(self, what, error):
+        """An operation failed, which needs a reason."""
+        require(self.impaired, f"{what} failed on a healthy repository: {error}")
+        self.log(f"{what} failed: {error}")
+        self.counts["refusals"] += 1
+
+    def schedule(self):
+        return self.sql.read("SHOW BACKUP SCHEDULES")[0]
+
+    def run_schedule(self):
+        """Take a scheduled backup, and forget the snapshots that retention was allowed to remove and did."""
+        state = self.model.state
+        if state.paused:
+            self.sql.query("RESUME BACKUP SCHEDULE nightly")
+            state.paused = False
+        self.listing()
+        previous = self.schedule()["LastSnapshot"]
+        self.sql.query("RUN BACKUP SCHEDULE nightly")
+        row = wait_for("the schedule to be idle", lambda: (now := self.schedule())["Activity"] == "IDLE" and now)
+        label = row["LastSnapshot"]
+        if label == previous:
+            self.tolerate("the scheduled backup", row["LastError"])
+            return
+        self.model.add_snapshot(label, self.model.save().tables, incremental=True)
+        state.scheduled.append(label)
+        expirable = {old for old in self.model.expirable() if not self.model.snapshots[old].displaced}
+        statuses = self.listing()
+        gone = {old for old in expirable if old not in statuses or statuses[old] == PARTLY_DELETED}
+        self.log(f"scheduled backup {label}; expired {sorted(gone)}; last error {row['LastError']}")
+        self.counts["expired"] += len(gone)
+        for old in gone:
+            del self.model.snapshots[old]
+
+    def listing(self):
+        """The Status of each label in SHOW SNAPSHOT. The model notes which snapshots are known to be damaged."""
+        statuses = {row["Snapshot"]: row["Status"] for row in self.sql.read("SHOW SNAPSHOT ON safe")}
+        for label, snapshot in self.model.snapshots.items():
+            snapshot.damaged = statuses.get(label, "OK") != "OK"
+        return statuses
+
+    def drop_snapshot(self, snapshot):
+        self.log(f"drop {snapshot.label}")
+        error = self.sql.attempt(f"DROP SNAPSHOT {snapshot.label} ON safe")
+        if snapshot.held:
+            require(error, f"snapshots: the held snapshot {snapshot.label} was dropped")
+            return
+        if error and not self.model.rotten_files:
+            self.tolerate(f"DROP SNAPSHOT {snapshot.label}", error)
+        # A drop that failed may have begun.
+        if not error or self.listing().get(snapshot.label) != "OK":
+            del self.model.snapshots[snapshot.label]
+
+    def prune(self):
+        self.log("prune")
+        if self.impaired or self.model.rotten_files:
+            self.sql.attempt("PRUNE REPOSITORY safe")
+        else:
+            blocked = [row for row in self.sql.query("PRUNE REPOSITORY safe") if row["Action"] == "BLOCKED"]
+            require(not blocked, f"PRUNE is blocked on a healthy repository: {blocked}")
+
+    def restore(self, label, database, repository="safe", properties='"force_download" = "true"'):
+        """Restore a snapshot. Returns why that failed, or None."""
+        self.log(f"restore {label} from {repository} into {database}")
+        self.counts["restores"] += 1
+        if refusal := self._submit(f"RESTORE SNAPSHOT {database}.{label} FROM {repository} PROPERTIES ({properties})"):
+            return refusal
+        job = self.sql.job_end(f"SHOW RESTORE FROM {database}")
+        return None if job["State"] == "FINISHED" else job["Status"]
+
+    def verify(self, statement="VERIFY REPOSITORY safe"):
+        """Run VERIFY or REPAIR, and return its row."""
+        self.sql.query(statement)
+        job = self.sql.job_end("SHOW VERIFY")
+        self.log(f"{statement}: {job['Status']}")
+        require(job["State"] == "FINISHED", f"{statement} was cancelled: {job['Status']}")
+        return job
