@@ -173,6 +173,22 @@ impl Running {
         outcome.map(Response::new).map_err(|error| to_status(&error))
     }
 
+    /// Answers with a listing. Stores list lazily, so the sender's timeout applies to the first entry.
+    async fn listing<T: Send + 'static>(
+        self,
+        entries: impl Future<Output = Result<BoxStream<'static, Result<T>>>>,
+    ) -> Answer<BoxStream<'static, Result<T, Status>>> {
+        let started = async {
+            let mut entries = entries.await?;
+            let first = entries.try_next().await?;
+            Ok(stream::iter(first.map(Ok)).chain(entries))
+        };
+        match self.patiently(started).await {
+            Ok(entries) => Ok(Response::new(self.answers(entries))),
+            Err(error) => Err(self.fail(&error)),
+        }
+    }
+
     /// The items of a stream as answers; the request ends with it.
     fn answers<T: Send + 'static>(
         mut self,
@@ -214,6 +230,7 @@ fn child(child: Child) -> v1::ObjectInfo {
 #[tonic::async_trait]
 impl Broker for Service {
     type ListStream = BoxStream<'static, Result<v1::ObjectInfo, Status>>;
+    type ListEntriesStream = BoxStream<'static, Result<v1::FolderEntry, Status>>;
 
     async fn ping(&self, request: Request<v1::PingRequest>) -> Answer<v1::PingReply> {
         let ping = request.get_ref();
@@ -247,18 +264,22 @@ impl Broker for Service {
         let running = self.begin("list", &request.storage, &request.path);
         let entries = async {
             let store = self.store(request.storage).await?;
-            let mut entries = match request.one_level {
+            Ok(match request.one_level {
                 true => store.children(&request.path).await?.map_ok(child).boxed(),
                 false => store.list(&request.path).await?.map_ok(info).boxed(),
-            };
-            // Stores list when they are asked for the first entry: whoever waits, waits for that.
-            let first = entries.try_next().await?;
-            Ok(stream::iter(first.map(Ok)).chain(entries))
+            })
         };
-        match running.patiently(entries).await {
-            Ok(entries) => Ok(Response::new(running.answers(entries))),
-            Err(error) => Err(running.fail(&error)),
-        }
+        running.listing(entries).await
+    }
+
+    async fn list_entries(&self, request: Request<v1::PathRequest>) -> Answer<Self::ListEntriesStream> {
+        let request = request.into_inner();
+        let running = self.begin("list", &request.storage, &request.path);
+        let entries = async {
+            let store = self.store(request.storage).await?;
+            Ok(store.entries(&request.path, !request.one_level).await?.map_ok(Into::into).boxed())
+        };
+        running.listing(entries).await
     }
 
     async fn put(&self, request: Request<v1::PutObject>) -> Answer<v1::ObjectInfo> {
@@ -295,6 +316,14 @@ impl Broker for Service {
         let read = async { self.store(request.storage).await?.lock_state(&request.path).await };
         let state = running.patiently(read).await.map(Into::into);
         running.answer(state)
+    }
+
+    async fn get_lock_support(&self, request: Request<v1::PathRequest>) -> Answer<v1::LockSupport> {
+        let request = request.into_inner();
+        let running = self.begin("get_locks", &request.storage, &request.path);
+        let read = async { self.store(request.storage).await?.lock_support(&request.path).await };
+        let support = running.patiently(read).await.map(Into::into);
+        running.answer(support)
     }
 
     async fn lock(&self, request: Request<v1::LockRequest>) -> Answer<v1::LockReply> {

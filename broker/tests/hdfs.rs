@@ -44,9 +44,19 @@ async fn kerberos_by_keytab() -> Result<()> {
         assert!(read_all(&*store, "a/b", u64::MAX).await? == bytes);
         store.delete("a", true).await?;
     }
+    let protection = ("dfs.data.transfer.protection", "authentication");
+    let store =
+        broker.store(location.clone(), &[secure, principal, ("kerberos_keytab", hdfs.fact("keytab")), protection])?;
+    for name in ["intact", "rotten"] {
+        store.put(name, from_bytes(name), ANY).await?;
+    }
+    std::fs::write(&hdfs.block_files(b"rotten")?[0], "ROTTEN")?;
+    assert_eq!(read_all(&*store, "intact", 10).await?, "intact");
+    assert_eq!(read_all(&*store, "rotten", 10).await.unwrap_err().kind(), ErrorKind::Corrupt);
     // The NameNode takes the login, and DataNodes, which the cluster protects, close the connection.
     let keytab = ("kerberos_keytab", hdfs.fact("keytab"));
     let unprotected = broker.store(location.clone(), &[secure, principal, keytab])?;
+    assert!(read_all(&*unprotected, "intact", 10).await.unwrap_err().kind().is_transient());
     let error = unprotected.put("a/b", from_bytes("x"), ANY).await.unwrap_err();
     assert!(
         error.message().contains("set dfs.data.transfer.protection to the value in the cluster's hdfs-site.xml"),

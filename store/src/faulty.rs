@@ -1,7 +1,7 @@
 //! Wrapper for tests: fail the calls that a plan picks, before they reach the store.
 
-use crate::lock::{LockState, Retention};
-use crate::{ByteStream, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store};
+use crate::lock::{LockState, LockSupport, Retention};
+use crate::{ByteStream, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
 use coffer_stdx::{Error, Result};
 use std::fmt;
@@ -59,6 +59,11 @@ impl Store for Faulty {
         self.inner.put(path, body, options).await
     }
 
+    async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        self.step("put", path)?;
+        self.inner.put_metadata(path, body, options).await
+    }
+
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
         self.step("get", path)?;
         self.inner.get(path, range).await
@@ -79,6 +84,11 @@ impl Store for Faulty {
         self.inner.children(prefix).await
     }
 
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        self.step(if recursive { "list" } else { "children" }, prefix)?;
+        self.inner.entries(prefix, recursive).await
+    }
+
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
         self.step("delete", path)?;
         self.inner.delete(path, recursive).await
@@ -91,6 +101,10 @@ impl Store for Faulty {
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         self.inner.lock_state(path).await
+    }
+
+    async fn lock_support(&self, path: &str) -> Result<LockSupport> {
+        self.inner.lock_support(path).await
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {

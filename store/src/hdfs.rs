@@ -8,12 +8,14 @@
 //! Every call has a time limit; silence, lost connections and NameNodes that change roles are tried again for a while
 //! (`pool`). Memory of a put is bounded by `window`, that of a get by the pieces it asks for.
 
+mod damage;
 mod diagnose;
 mod failure;
 mod names;
 mod pool;
 mod put;
 mod replay;
+mod replica;
 mod rounds;
 mod settings;
 mod site;
@@ -25,7 +27,8 @@ mod window;
 
 use crate::budget::Permit;
 use crate::{
-    Budget, ByteStream, Child, ChildStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store, body, path,
+    Budget, ByteStream, ChildStream, Entry, EntryStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store,
+    body, entry, path,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -33,6 +36,8 @@ use coffer_proto::v1::StorageSpec;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
+pub use damage::is_missing_block;
+use futures::future::ready;
 use futures::{StreamExt, TryStreamExt, stream};
 use hdfs_native::client::FileStatus;
 use hdfs_native::file::FileReader;
@@ -103,7 +108,7 @@ impl HdfsStore {
         Ok(removed)
     }
 
-    async fn walk(&self, prefix: &str, depth: Depth) -> Result<ChildStream> {
+    async fn walk(&self, prefix: &str, depth: Depth) -> Result<EntryStream> {
         path::check_prefix(prefix)?;
         let folder = if prefix.is_empty() { self.place.folder.clone() } else { self.place.path(prefix)? };
         let mut walk = Walk::start(Arc::clone(&self.place), folder, depth);
@@ -111,7 +116,7 @@ impl HdfsStore {
         let first = walk.next().await?;
         let rest =
             stream::try_unfold(walk, |mut walk| async move { Ok(walk.next().await?.map(|child| (child, walk))) });
-        Ok(stream::iter(first.map(Ok)).chain(rest).boxed())
+        Ok(stream::iter(first.map(Ok)).chain(rest).try_filter_map(|child| ready(Ok(Entry::checked(child)))).boxed())
     }
 }
 
@@ -268,7 +273,7 @@ impl Reading {
             let settings = &self.place.cluster.settings;
             match next {
                 Ok(Some(packets)) => {
-                    let (mut batch, mut fault) = (Vec::with_capacity(packets.len()), None);
+                    let (mut batch, mut fault, start) = (Vec::with_capacity(packets.len()), None, self.rest.start);
                     for packet in packets {
                         match packet {
                             Ok(chunk) => {
@@ -277,17 +282,23 @@ impl Reading {
                             }
                             // What comes after it does not join what came before.
                             Err(error) => {
-                                fault = Some(failure::failed(&doing(self.rest.start), settings, error));
+                                fault = Some(error);
                                 break;
                             }
                         }
                     }
                     if !batch.is_empty() {
+                        self.place.cluster.note_read(&self.path, start);
                         let joined = if batch.len() == 1 { batch.remove(0) } else { batch.concat().into() };
                         batches.send(Ok(joined)).await.map_err(|_| None)?;
                     }
-                    if fault.is_some() {
-                        return Err(fault);
+                    if let Some(error) = fault {
+                        let read = damage::FailedRead {
+                            cluster: &self.place.cluster,
+                            path: &self.path,
+                            rest: self.rest.clone(),
+                        };
+                        return Err(Some(read.classify(&doing(self.rest.start), error).await));
                     }
                 }
                 Ok(None) => return Ok(()),
@@ -354,18 +365,15 @@ impl Store for HdfsStore {
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
-        let children = self.walk(prefix, Depth::All).await?;
-        let objects = children.try_filter_map(|child| async move {
-            Ok(match child {
-                Child::Object(info) => Some(info),
-                Child::Folder(_) => None,
-            })
-        });
-        Ok(objects.boxed())
+        self.walk(prefix, Depth::All).await.map(entry::objects)
     }
 
     async fn children(&self, prefix: &str) -> Result<ChildStream> {
-        self.walk(prefix, Depth::One).await
+        self.walk(prefix, Depth::One).await.map(entry::children)
+    }
+
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        self.walk(prefix, if recursive { Depth::All } else { Depth::One }).await
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {

@@ -10,14 +10,14 @@
 //! - memory is bounded, whatever the size of an object and the length of a listing.
 //!
 //! Which backend serves a location is decided in [`open`] alone. The modules, bottom to top:
-//! `path`, `body`, `lock`, `keyed`, `budget`, `pulse`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `retrying`, `limited`, `faulty` |
+//! `path`, `entry`, `body`, `lock`, `keyed`, `budget`, `pulse`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `retrying`, `limited`, `faulty` |
 //! `open` | `suite`.
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_stdx::Result;
-use futures::Stream;
-use lock::{LockState, Retention};
+use futures::{Stream, StreamExt, TryStreamExt};
+use lock::{LockState, LockSupport, Retention};
 use std::fmt::Debug;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -25,6 +25,7 @@ use std::pin::Pin;
 
 pub mod body;
 pub mod budget;
+mod entry;
 #[cfg(feature = "testing")]
 pub mod faulty;
 pub mod hdfs;
@@ -47,6 +48,7 @@ mod threads;
 
 pub use body::{from_bytes, read_all, rechunk};
 pub use budget::Budget;
+pub use entry::{Entry, EntryStream};
 pub use limited::Limited;
 pub use open::{open, open_aside, open_within, open_within_aside};
 
@@ -81,6 +83,17 @@ pub trait Store: Send + Sync + Debug {
     /// holds. The cost does not depend on what the folders hold.
     async fn children(&self, prefix: &str) -> Result<ChildStream>;
 
+    /// [`Store::list`] if `recursive`, else [`Store::children`], for callers that must not overlook anything. It follows
+    /// symbolic links, as `get` does, and also reports the entries that those two leave out.
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        plain_entries(self, prefix, recursive).await
+    }
+
+    /// [`Store::put`] for a small or short-lived object, which does not get the configured storage class.
+    async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        self.put(path, body, options).await
+    }
+
     /// Remove an object, and with `recursive` everything below `path/` too. Missing is fine.
     async fn delete(&self, path: &str, recursive: bool) -> Result<()>;
 
@@ -103,6 +116,11 @@ pub trait Store: Send + Sync + Debug {
         Ok(LockState::default())
     }
 
+    /// Whether [`Store::lock_state`] can be trusted when it reports no retention. `path` must exist.
+    async fn lock_support(&self, _path: &str) -> Result<LockSupport> {
+        Ok(LockSupport::Absent)
+    }
+
     /// Protect the current version of an object until `retention` ends. Never shortens an existing retention.
     async fn lock(&self, path: &str, _retention: Retention) -> Result<()> {
         Err(lock::unsupported(path))
@@ -113,6 +131,14 @@ pub trait Store: Send + Sync + Debug {
     async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
         self.delete(path, recursive).await.map(|()| 0)
     }
+}
+
+/// [`Store::entries`] of a store that has nothing more to report than its plain listings.
+async fn plain_entries<S: Store + ?Sized>(store: &S, prefix: &str, recursive: bool) -> Result<EntryStream> {
+    Ok(match recursive {
+        true => store.list(prefix).await?.map_ok(Entry::Object).boxed(),
+        false => store.children(prefix).await?.map_ok(Entry::from).boxed(),
+    })
 }
 
 /// An object as a listing shows it.

@@ -1,8 +1,8 @@
 //! Wrapper: bytes of bodies pass no faster than limits allow, each of several.
 
-use crate::lock::{LockState, Retention};
+use crate::lock::{LockState, LockSupport, Retention};
 use crate::rate::Pair;
-use crate::{ByteStream, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store};
+use crate::{ByteStream, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
 use coffer_stdx::Result;
 use futures::{StreamExt, TryStreamExt};
@@ -21,15 +21,8 @@ impl Limited {
     pub fn new(inner: Arc<dyn Store>, limits: impl IntoIterator<Item = Arc<Pair>>) -> Limited {
         Limited { inner, limits: limits.into_iter().collect() }
     }
-}
 
-#[async_trait]
-impl Store for Limited {
-    fn may_be_mount_point(&self) -> bool {
-        self.inner.may_be_mount_point()
-    }
-
-    async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+    fn paced_upload(&self, body: ByteStream) -> ByteStream {
         let limits = Arc::clone(&self.limits);
         let paced = body.and_then(move |chunk| {
             let limits = Arc::clone(&limits);
@@ -40,7 +33,22 @@ impl Store for Limited {
                 Ok(chunk)
             }
         });
-        self.inner.put(path, paced.boxed(), options).await
+        paced.boxed()
+    }
+}
+
+#[async_trait]
+impl Store for Limited {
+    fn may_be_mount_point(&self) -> bool {
+        self.inner.may_be_mount_point()
+    }
+
+    async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        self.inner.put(path, self.paced_upload(body), options).await
+    }
+
+    async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        self.inner.put_metadata(path, self.paced_upload(body), options).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
@@ -69,6 +77,10 @@ impl Store for Limited {
         self.inner.children(prefix).await
     }
 
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        self.inner.entries(prefix, recursive).await
+    }
+
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
         self.inner.delete(path, recursive).await
     }
@@ -79,6 +91,10 @@ impl Store for Limited {
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         self.inner.lock_state(path).await
+    }
+
+    async fn lock_support(&self, path: &str) -> Result<LockSupport> {
+        self.inner.lock_support(path).await
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {

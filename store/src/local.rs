@@ -15,7 +15,9 @@ mod write;
 mod writer;
 
 use crate::threads::{Kept, Threads};
-use crate::{ByteStream, Child, ChildStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store, body, path};
+use crate::{
+    ByteStream, ChildStream, EntryStream, LocalAccess, ObjectInfo, ObjectStream, PutOptions, Store, body, entry, path,
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
@@ -29,7 +31,7 @@ use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
-use walk::{Depth, Walk};
+use walk::{Depth, Reach, Walk};
 use write::Pending;
 
 /// Bytes read at once; also what one message to a peer carries.
@@ -66,12 +68,12 @@ impl LocalStore {
         Ok(self.dirs.root().join(path))
     }
 
-    async fn walk(&self, prefix: &str, depth: Depth) -> Result<ChildStream> {
+    async fn walk(&self, prefix: &str, depth: Depth, reach: Reach) -> Result<EntryStream> {
         path::check_prefix(prefix)?;
         let (dirs, prefix) = (Arc::clone(&self.dirs), prefix.to_owned());
         let start = self.threads.run(move || {
             dirs.check_base()?;
-            Walk::start(dirs.root(), &prefix, depth)
+            Walk::start(dirs.root(), &prefix, depth, reach)
         });
         let pages = stream::try_unfold((self.threads.clone(), start.await?), |(threads, mut walk)| async move {
             let (page, walk) = threads.run(move || walk.page().map(|page| (page, walk))).await?;
@@ -228,18 +230,15 @@ impl Store for LocalStore {
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
-        let children = self.walk(prefix, Depth::All).await?;
-        let objects = children.try_filter_map(|child| async move {
-            Ok(match child {
-                Child::Object(info) => Some(info),
-                Child::Folder(_) => None,
-            })
-        });
-        Ok(objects.boxed())
+        self.walk(prefix, Depth::All, Reach::Plain).await.map(entry::objects)
     }
 
     async fn children(&self, prefix: &str) -> Result<ChildStream> {
-        self.walk(prefix, Depth::One).await
+        self.walk(prefix, Depth::One, Reach::Plain).await.map(entry::children)
+    }
+
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        self.walk(prefix, if recursive { Depth::All } else { Depth::One }, Reach::Complete).await
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {

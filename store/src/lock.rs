@@ -30,6 +30,18 @@ pub struct LockState {
     pub legal_hold: bool,
 }
 
+/// Whether a storage has Object Lock, as far as the credentials can tell.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LockSupport {
+    /// No object can be locked.
+    Absent,
+    /// Objects can be locked, and their retention is shown.
+    Visible,
+    /// Objects may be locked, but the credentials may not read their retention.
+    Hidden,
+}
+
 impl LockState {
     /// Whether the object cannot be deleted at this time.
     pub fn is_locked(&self, now_ms: u64) -> bool {
@@ -63,5 +75,21 @@ impl From<LockState> for v1::ObjectLocks {
 impl From<v1::ObjectLocks> for LockState {
     fn from(state: v1::ObjectLocks) -> LockState {
         LockState { retention: state.retention.map(Into::into), legal_hold: state.legal_hold }
+    }
+}
+
+impl From<LockSupport> for v1::LockSupport {
+    fn from(support: LockSupport) -> v1::LockSupport {
+        v1::LockSupport { absent: support == LockSupport::Absent, visible: support == LockSupport::Visible }
+    }
+}
+
+impl From<v1::LockSupport> for LockSupport {
+    fn from(support: v1::LockSupport) -> LockSupport {
+        match support {
+            v1::LockSupport { absent: true, .. } => LockSupport::Absent,
+            v1::LockSupport { visible: true, .. } => LockSupport::Visible,
+            _ => LockSupport::Hidden,
+        }
     }
 }

@@ -13,19 +13,20 @@ pub const MAX_SEGMENT_BYTES: usize = 200;
 
 /// Check the path of an object.
 pub fn check(path: &str) -> Result<()> {
-    let fault = if path.is_empty() {
-        "is empty"
+    fault(path).map_or(Ok(()), |fault| Err(Error::invalid(format!("object path '{}' {fault}", path.escape_debug()))))
+}
+
+/// Why `path` is not the path of an object.
+pub(crate) fn fault(path: &str) -> Option<&'static str> {
+    if path.is_empty() {
+        Some("is empty")
     } else if path.len() > MAX_PATH_BYTES {
-        "is longer than 900 bytes"
+        Some("is longer than 900 bytes")
     } else if path.chars().any(char::is_control) {
-        "has a control character"
+        Some("has a control character")
     } else {
-        match path.split('/').find_map(segment_fault) {
-            Some(fault) => fault,
-            None => return Ok(()),
-        }
-    };
-    Err(Error::invalid(format!("object path '{}' {fault}", path.escape_debug())))
+        path.split('/').find_map(segment_fault)
+    }
 }
 
 /// Check the path of a folder: that of an object, or `""` for the location itself.

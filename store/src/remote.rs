@@ -14,8 +14,8 @@ mod setbacks;
 mod upload;
 
 use crate::body::Whole;
-use crate::lock::{LockState, Retention};
-use crate::{ByteStream, Child, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store, body, path};
+use crate::lock::{LockState, LockSupport, Retention};
+use crate::{ByteStream, Child, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, body, path, s3};
 use async_trait::async_trait;
 use brokers::{Brokers, error_of};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use coffer_proto::channel::SMALL_OBJECT_BYTES;
 use coffer_proto::v1;
 use coffer_proto::v1::write_answer::Kind;
 use coffer_stdx::error::Context;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use std::fmt;
 use std::ops::Range;
@@ -71,10 +71,29 @@ impl RemoteStore {
         v1::PathRequest { storage: Some(self.storage.clone()), path: path.to_owned(), one_level: false }
     }
 
+    async fn put_to(
+        &self,
+        storage: &v1::StorageSpec,
+        path: &str,
+        body: ByteStream,
+        options: PutOptions,
+    ) -> Result<ObjectInfo> {
+        path::check(path)?;
+        let is_small = options.length_hint.is_some_and(|bytes| bytes <= SMALL_OBJECT_BYTES as u64);
+        if !is_small || options.create_new {
+            return self.put_along(storage, path, body, options).await;
+        }
+        match body::whole(body, SMALL_OBJECT_BYTES).await? {
+            Whole::All(data) => self.put_whole(storage, path, data).await,
+            // More than was announced.
+            Whole::More(body) => self.put_along(storage, path, body, PutOptions { length_hint: None, ..options }).await,
+        }
+    }
+
     /// Put a small object, whole.
-    async fn put_whole(&self, path: &str, data: Bytes) -> Result<ObjectInfo> {
+    async fn put_whole(&self, storage: &v1::StorageSpec, path: &str, data: Bytes) -> Result<ObjectInfo> {
         let message = v1::PutObject {
-            storage: Some(self.storage.clone()),
+            storage: Some(storage.clone()),
             path: path.to_owned(),
             crc32c: crc32c::crc32c(&data),
             data,
@@ -92,10 +111,16 @@ impl RemoteStore {
     }
 
     /// Put an object whose bytes may be many, or which must be new.
-    async fn put_along(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+    async fn put_along(
+        &self,
+        storage: &v1::StorageSpec,
+        path: &str,
+        body: ByteStream,
+        options: PutOptions,
+    ) -> Result<ObjectInfo> {
         let upload = Upload::new(body);
         let open = v1::OpenWrite {
-            storage: Some(self.storage.clone()),
+            storage: Some(storage.clone()),
             path: path.to_owned(),
             create_new: options.create_new,
             length_hint: options.length_hint.unwrap_or(0),
@@ -118,7 +143,7 @@ impl RemoteStore {
         Ok(info(answer))
     }
 
-    async fn entries(
+    async fn listing(
         &self,
         prefix: &str,
         one_level: bool,
@@ -177,16 +202,13 @@ fn checked(chunk: v1::ReadChunk, next: &mut u64, broker: &str) -> Result<Bytes> 
 #[async_trait]
 impl Store for RemoteStore {
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
-        path::check(path)?;
-        let is_small = options.length_hint.is_some_and(|bytes| bytes <= SMALL_OBJECT_BYTES as u64);
-        if !is_small || options.create_new {
-            return self.put_along(path, body, options).await;
-        }
-        match body::whole(body, SMALL_OBJECT_BYTES).await? {
-            Whole::All(data) => self.put_whole(path, data).await,
-            // More than was announced.
-            Whole::More(body) => self.put_along(path, body, PutOptions { length_hint: None, ..options }).await,
-        }
+        self.put_to(&self.storage, path, body, options).await
+    }
+
+    async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        let mut storage = self.storage.clone();
+        storage.properties.retain(|name, _| !s3::same_property(name, "s3.storage_class"));
+        self.put_to(&storage, path, body, options).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
@@ -237,7 +259,7 @@ impl Store for RemoteStore {
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
-        Ok(self.entries(prefix, false).await?.map(|item| item.map(info)).boxed())
+        Ok(self.listing(prefix, false).await?.map(|item| item.map(info)).boxed())
     }
 
     async fn children(&self, prefix: &str) -> Result<ChildStream> {
@@ -245,7 +267,27 @@ impl Store for RemoteStore {
             true => Child::Folder(entry.path),
             false => Child::Object(info(entry)),
         };
-        Ok(self.entries(prefix, true).await?.map(move |item| item.map(child)).boxed())
+        Ok(self.listing(prefix, true).await?.map(move |item| item.map(child)).boxed())
+    }
+
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        path::check_prefix(prefix)?;
+        let request = v1::PathRequest { one_level: !recursive, ..self.path_request(prefix) };
+        let asked = self.brokers.ask(
+            || 0,
+            |mut client, _| {
+                let request = Request::new(request.clone());
+                async move { answer_within(ANSWER_WITHIN, client.calls.list_entries(request)).await }
+            },
+        );
+        match asked.await.context(|| format!("list '{prefix}'")) {
+            Ok((answer, broker)) => Ok(answers(answer.into_inner(), &broker.name).map_ok(Into::into).boxed()),
+            // A broker of an earlier release.
+            Err(error) if error.kind() == ErrorKind::NotSupported => {
+                crate::plain_entries(self, prefix, recursive).await
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
@@ -293,6 +335,19 @@ impl Store for RemoteStore {
             |mut client, _| {
                 let request = within(message.clone(), ANSWER_WITHIN);
                 async move { client.calls.get_locks(request).await }
+            },
+        );
+        asked.await.map(|(answer, _)| answer.into_inner().into())
+    }
+
+    async fn lock_support(&self, path: &str) -> Result<LockSupport> {
+        path::check(path)?;
+        let message = self.path_request(path);
+        let asked = self.brokers.ask(
+            || 0,
+            |mut client, _| {
+                let request = within(message.clone(), ANSWER_WITHIN);
+                async move { client.calls.get_lock_support(request).await }
             },
         );
         asked.await.map(|(answer, _)| answer.into_inner().into())
@@ -369,7 +424,6 @@ async fn answer_within<T>(limit: Duration, call: impl Future<Output = Result<T, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use coffer_stdx::ErrorKind;
 
     fn chunk(offset: u64, data: &'static str) -> v1::ReadChunk {
         v1::ReadChunk { offset, data: Bytes::from(data), crc32c: crc32c::crc32c(data.as_bytes()) }

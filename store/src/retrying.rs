@@ -8,8 +8,8 @@
 
 mod listing;
 
-use crate::lock::{LockState, Retention};
-use crate::{ByteStream, Child, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store};
+use crate::lock::{LockState, LockSupport, Retention};
+use crate::{ByteStream, Child, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use async_trait::async_trait;
 use coffer_stdx::Result;
 use coffer_stdx::retry::Policy;
@@ -75,6 +75,10 @@ impl Store for Retrying {
         self.inner.put(path, body, options).await
     }
 
+    async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        self.inner.put_metadata(path, body, options).await
+    }
+
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
         let body = self.policy.run_within(GIVE_UP_AFTER, || self.inner.get(path, range.clone())).await?;
         let reading = Reading {
@@ -110,6 +114,15 @@ impl Store for Retrying {
         listing::patient(list, Child::path).await
     }
 
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        let (inner, prefix, policy) = (Arc::clone(&self.inner), prefix.to_owned(), self.policy);
+        let list = move || {
+            let (inner, prefix) = (Arc::clone(&inner), prefix.clone());
+            async move { policy.run_within(GIVE_UP_AFTER, || inner.entries(&prefix, recursive)).await }.boxed()
+        };
+        listing::patient(list, Entry::path).await
+    }
+
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
         self.policy.run_within(GIVE_UP_AFTER, || self.inner.delete(path, recursive)).await
     }
@@ -120,6 +133,10 @@ impl Store for Retrying {
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         self.policy.run_within(GIVE_UP_AFTER, || self.inner.lock_state(path)).await
+    }
+
+    async fn lock_support(&self, path: &str) -> Result<LockSupport> {
+        self.policy.run_within(GIVE_UP_AFTER, || self.inner.lock_support(path)).await
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {

@@ -12,7 +12,7 @@
 //! they move (`moving`).
 //!
 //! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `buffers` | `cut`, `client`, `dialect`,
-//! `moving` | `copy`, `locks`, `sweep`, `upload`.
+//! `moving` | `copy`, `listing`, `locks`, `sweep`, `upload`.
 
 mod buffers;
 mod client;
@@ -20,6 +20,7 @@ mod copy;
 mod cut;
 mod dialect;
 mod failure;
+mod listing;
 mod locks;
 mod moving;
 mod names;
@@ -30,22 +31,22 @@ mod sweep;
 mod transport;
 mod upload;
 
-use crate::lock::{LockState, Retention};
-use crate::{Budget, ByteStream, Child, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store, path};
+use crate::lock::{LockState, LockSupport, Retention};
+use crate::{Budget, ByteStream, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, entry, path};
 use async_trait::async_trait;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::config::http::HttpResponse;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_s3::operation::head_object::HeadObjectOutput;
-use aws_sdk_s3::operation::list_objects_v2::ListObjectsV2Output;
 use aws_sdk_s3::primitives::DateTime;
-use aws_sdk_s3::types::{Delete, ObjectIdentifier};
+use aws_sdk_s3::types::{Delete, ObjectIdentifier, StorageClass};
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, ErrorKind, Result};
 use dialect::Dialect;
 use failure::{Failure, Request};
 use futures::{StreamExt, TryStreamExt, stream};
+use listing::Depth;
 pub use names::{is_ignored, same_property};
 pub use schemes::SCHEMES;
 use settings::Settings;
@@ -90,16 +91,6 @@ impl Default for Scale {
     }
 }
 
-/// How far a listing goes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Depth {
-    All,
-    One,
-}
-
-/// The pages of a listing.
-type Pages = stream::BoxStream<'static, Result<ListObjectsV2Output>>;
-
 /// A bucket, or a prefix of one.
 #[derive(Debug, Clone)]
 pub struct S3Store {
@@ -140,6 +131,24 @@ impl S3Store {
     /// many those were. A location that is a whole bucket is swept as a whole.
     pub async fn sweep(&self, older: Duration) -> Result<u64> {
         self.inner.sweep(&self.inner.folder("")?, older).await
+    }
+
+    async fn put_in_class(
+        &self,
+        path: &str,
+        body: ByteStream,
+        options: PutOptions,
+        class: Option<StorageClass>,
+    ) -> Result<ObjectInfo> {
+        let key = self.inner.key(path)?;
+        if options.create_new {
+            match self.inner.stat_patiently(path).await {
+                Ok(_) => return Err(Error::already_exists(format!("object '{path}' exists already"))),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Upload::new(Arc::clone(&self.inner), path, key, options, class).run(body).await
     }
 }
 
@@ -195,60 +204,6 @@ impl Inner {
         (failure.code != "InvalidRange").then_some(failure)
     }
 
-    async fn page(&self, folder: &str, depth: Depth, after: Option<String>) -> Result<ListObjectsV2Output> {
-        S3Store::RETRY
-            .run_within(GIVE_UP_AFTER, || async {
-                let list = self.client().await.list_objects_v2().bucket(&self.settings.bucket).prefix(folder);
-                let list = list.set_delimiter((depth == Depth::One).then(|| "/".to_owned()));
-                let sent = list.set_continuation_token(after.clone()).send();
-                Ok(answered(&self.request("list", folder), ANSWER_WITHIN, sent).await?)
-            })
-            .await
-    }
-
-    /// The path of a key, if it is one of ours; a "folder/" that some tools leave has none.
-    fn path_of<'a>(&self, key: &'a str) -> Option<&'a str> {
-        let path = match self.settings.prefix.as_str() {
-            "" => key,
-            prefix => key.strip_prefix(prefix)?.strip_prefix('/')?,
-        };
-        path::check(path).ok().map(|()| path)
-    }
-
-    fn objects(&self, page: &ListObjectsV2Output) -> Vec<ObjectInfo> {
-        let objects = page.contents().iter().filter_map(|object| {
-            let path = self.path_of(object.key()?)?.to_owned();
-            let bytes = object.size().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0);
-            Some(ObjectInfo { path, bytes, modified_ms: milliseconds(object.last_modified()) })
-        });
-        objects.collect()
-    }
-
-    fn entries(&self, page: &ListObjectsV2Output) -> Vec<Child> {
-        let folders = page.common_prefixes().iter().filter_map(|prefix| {
-            let path = self.path_of(prefix.prefix()?.strip_suffix('/')?)?;
-            Some(Child::Folder(path.to_owned()))
-        });
-        folders.chain(self.objects(page).into_iter().map(Child::Object)).collect()
-    }
-
-    fn pages(self: Arc<Self>, folder: String, depth: Depth) -> Pages {
-        let first = Some(None);
-        let pages = stream::try_unfold((self, folder, first), move |(inner, folder, at)| async move {
-            let Some(after) = at else { return Ok(None) };
-            let page = inner.page(&folder, depth, after).await?;
-            let next = page.next_continuation_token().filter(|_| page.is_truncated() == Some(true));
-            let next = next.map(|token| Some(token.to_owned()));
-            Ok::<_, Error>(Some((page, (inner, folder, next))))
-        });
-        pages.boxed()
-    }
-
-    fn listing(self: Arc<Self>, folder: String) -> ObjectStream {
-        let pages = Arc::clone(&self).pages(folder, Depth::All);
-        pages.map_ok(move |page| stream::iter(self.objects(&page).into_iter().map(Ok))).try_flatten().boxed()
-    }
-
     async fn delete_one(&self, path: &str) -> Result<()> {
         let key = self.key(path)?;
         let sent = self.client().await.delete_object().bucket(&self.settings.bucket).key(&key).send();
@@ -280,7 +235,7 @@ impl Inner {
         let request = self.request("delete objects below", &self.settings.prefix);
         let attempt = || async {
             let sent = self.client().await.delete_objects().bucket(&self.settings.bucket).delete(delete.clone());
-            Ok(answered(&request, WORK_WITHIN, sent.send()).await?)
+            Ok(answered(&request, WORK_WITHIN, sent.customize().mutate_request(dialect::add_md5).send()).await?)
         };
         let answer = S3Store::PATIENT.run_within(WORK_WITHIN, attempt).await?;
         match answer.errors().iter().find(|error| error.code() != Some("NoSuchKey")) {
@@ -316,15 +271,11 @@ impl Store for S3Store {
     }
 
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
-        let key = self.inner.key(path)?;
-        if options.create_new {
-            match self.inner.stat_patiently(path).await {
-                Ok(_) => return Err(Error::already_exists(format!("object '{path}' exists already"))),
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Upload::new(Arc::clone(&self.inner), path, key, options).run(body).await
+        self.put_in_class(path, body, options, self.inner.settings.storage_class.clone()).await
+    }
+
+    async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        self.put_in_class(path, body, options, None).await
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
@@ -362,13 +313,16 @@ impl Store for S3Store {
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
         let folder = self.inner.folder(prefix)?;
-        Ok(Arc::clone(&self.inner).listing(folder))
+        Ok(entry::objects(Arc::clone(&self.inner).entries(folder, Depth::All)))
     }
 
     async fn children(&self, prefix: &str) -> Result<ChildStream> {
-        let (inner, folder) = (Arc::clone(&self.inner), self.inner.folder(prefix)?);
-        let pages = Arc::clone(&inner).pages(folder, Depth::One);
-        Ok(pages.map_ok(move |page| stream::iter(inner.entries(&page).into_iter().map(Ok))).try_flatten().boxed())
+        self.entries(prefix, false).await.map(entry::children)
+    }
+
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        let depth = if recursive { Depth::All } else { Depth::One };
+        Ok(Arc::clone(&self.inner).entries(self.inner.folder(prefix)?, depth))
     }
 
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
@@ -376,8 +330,7 @@ impl Store for S3Store {
         if !recursive {
             return Ok(());
         }
-        let folder = self.inner.folder(path)?;
-        let mut chunks = Arc::clone(&self.inner).listing(folder).try_chunks(DELETE_AT_ONCE);
+        let mut chunks = self.list(path).await?.try_chunks(DELETE_AT_ONCE);
         while let Some(objects) = chunks.next().await {
             self.inner.delete_many(objects.map_err(|error| error.1)?).await?;
         }
@@ -403,6 +356,10 @@ impl Store for S3Store {
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         self.inner.lock_state(path).await
+    }
+
+    async fn lock_support(&self, path: &str) -> Result<LockSupport> {
+        self.inner.lock_support(path).await
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {

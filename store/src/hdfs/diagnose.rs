@@ -8,6 +8,7 @@
 
 use super::failure::HOSTNAME_ADVICE;
 use super::pool::Cluster;
+use super::replica::{DatanodeId, DatanodeInfo, LocatedBlock};
 use super::settings::ClusterSettings;
 use coffer_stdx::Error;
 use prost::Message;
@@ -133,9 +134,7 @@ async fn tried(settings: &ClusterSettings, path: &str) -> Vec<Tried> {
 
 /// Its address as it is used, and why it cannot be reached, if so.
 async fn describe(node: &DatanodeId, by_hostname: bool) -> (String, Option<String>) {
-    let (by_ip, by_name) =
-        (format!("{}:{}", node.ip_addr, node.xfer_port), format!("{}:{}", node.host_name, node.xfer_port));
-    let (used, other) = if by_hostname { (by_name, by_ip) } else { (by_ip, by_name) };
+    let (used, other) = (node.address(by_hostname), node.address(!by_hostname));
     let Err(cause) = connects(&used).await else { return (used, None) };
     let advice = match (used != other && connects(&other).await.is_ok(), by_hostname) {
         (true, false) => format!("; it is reached as {other}: set dfs.client.use.datanode.hostname = true"),
@@ -152,7 +151,7 @@ async fn describe(node: &DatanodeId, by_hostname: bool) -> (String, Option<Strin
 }
 
 /// Whether a DataNode takes a connection and ends it when we do. The system takes connections for a process that hangs.
-async fn connects(address: &str) -> Result<(), String> {
+pub(super) async fn connects(address: &str) -> Result<(), String> {
     let ended = async {
         let mut connection = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
         // However it ends.
@@ -164,8 +163,8 @@ async fn connects(address: &str) -> Result<(), String> {
     timeout(CONNECT_WITHIN, ended).await.unwrap_or_else(silent)
 }
 
-/// Bytes left on the disks of all DataNodes.
-async fn room(settings: &ClusterSettings) -> Option<u64> {
+/// Bytes left on the disks of all DataNodes; `None` if no DataNode is alive, or no NameNode answers.
+pub(super) async fn room(settings: &ClusterSettings) -> Option<u64> {
     // A request without fields.
     let answer = ask(settings, "getFsStats", &[0]).await?;
     let mut answer = answer.as_slice();
@@ -208,13 +207,23 @@ async fn ask_one(settings: &ClusterSettings, address: &str, method: &str, reques
     (head.status == 0).then_some(answer)
 }
 
-fn located(answer: &[u8]) -> Option<Vec<DatanodeInfo>> {
-    let mut answer = answer;
+/// The block that holds the byte at `offset` of a file.
+pub(super) async fn block_at(settings: &ClusterSettings, path: &str, offset: u64) -> Option<LocatedBlock> {
+    let request = BlockLocationsRequest { path: path.to_owned(), offset, length: 1 };
+    let answer = ask(settings, "getBlockLocations", &request.encode_length_delimited_to_vec()).await?;
+    blocks_in(&answer)?.blocks.into_iter().find(|block| block.range().contains(&offset))
+}
+
+fn blocks_in(mut answer: &[u8]) -> Option<LocatedBlocks> {
     let header = ResponseHeader::decode_length_delimited(&mut answer).ok()?;
     if header.status != 0 {
         return None;
     }
-    let blocks = BlockLocationsResponse::decode_length_delimited(&mut answer).ok()?.blocks?;
+    BlockLocationsResponse::decode_length_delimited(&mut answer).ok()?.blocks
+}
+
+fn located(answer: &[u8]) -> Option<Vec<DatanodeInfo>> {
+    let blocks = blocks_in(answer)?;
     let block = blocks.last.or_else(|| blocks.blocks.into_iter().next_back())?;
     Some(block.nodes)
 }
@@ -315,31 +324,6 @@ struct LocatedBlocks {
     last: Option<LocatedBlock>,
 }
 
-#[derive(Clone, PartialEq, Message)]
-struct LocatedBlock {
-    #[prost(message, repeated, tag = "3")]
-    nodes: Vec<DatanodeInfo>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct DatanodeInfo {
-    #[prost(message, optional, tag = "1")]
-    id: Option<DatanodeId>,
-    /// Bytes left on its disks.
-    #[prost(uint64, tag = "4")]
-    remaining: u64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct DatanodeId {
-    #[prost(string, required, tag = "1")]
-    ip_addr: String,
-    #[prost(string, required, tag = "2")]
-    host_name: String,
-    #[prost(uint32, required, tag = "4")]
-    xfer_port: u32,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -350,7 +334,7 @@ mod tests {
             id: Some(DatanodeId { ip_addr: "10.0.0.1".to_owned(), host_name: "dn".to_owned(), xfer_port: port }),
             remaining: 7,
         };
-        let block = |port| LocatedBlock { nodes: vec![node(port)] };
+        let block = |port| LocatedBlock { nodes: vec![node(port)], ..LocatedBlock::default() };
         let answer = |status, last| {
             let blocks = LocatedBlocks { blocks: vec![block(1), block(2)], last };
             let mut bytes = ResponseHeader { call: 0, status }.encode_length_delimited_to_vec();

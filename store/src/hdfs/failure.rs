@@ -3,6 +3,7 @@
 //! Kinds follow the Java exception that the NameNode names. What is not known by name is taken for transient: a lost
 //! connection, a NameNode that changes roles, a block that is not there yet.
 
+use super::replica::DatanodeId;
 use super::settings::{ClusterSettings, Kerberos};
 use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind};
@@ -217,20 +218,26 @@ fn first_line(message: &str) -> &str {
 
 /// hdfs-native shows the records of all DataNodes it tried; their addresses are enough.
 fn datanodes(message: &str) -> String {
-    let Some((what, records)) = message.split_once(": [") else { return first_line(message).to_owned() };
+    let what = message.split_once(": [").map_or(message, |(what, _)| what);
+    let show = |node: &DatanodeId| format!("{}:{} ({})", node.ip_addr, node.xfer_port, node.host_name);
+    let found: Vec<String> = failed_datanodes(message).iter().flatten().map(show).collect();
+    if found.is_empty() { first_line(message).to_owned() } else { format!("{what}: {}", found.join(", ")) }
+}
+
+/// The DataNodes that hdfs-native tried for a block; `None` if the message does not list them.
+pub(super) fn failed_datanodes(message: &str) -> Option<Vec<DatanodeId>> {
     let quoted = |record: &str, field: &str| -> Option<String> {
         let rest = record.split_once(field)?.1;
         Some(rest.trim_start_matches('"').chars().take_while(|c| !matches!(c, '"' | ',' | ' ' | '}')).collect())
     };
-    let found: Vec<String> = records
-        .split("DatanodeIdProto {")
-        .skip(1)
-        .filter_map(|record| {
-            let (ip, port) = (quoted(record, "ip_addr: ")?, quoted(record, "xfer_port: ")?);
-            Some(format!("{ip}:{port} ({})", quoted(record, "host_name: ")?))
+    let node = |record: &str| {
+        Some(DatanodeId {
+            ip_addr: quoted(record, "ip_addr: ")?,
+            host_name: quoted(record, "host_name: ")?,
+            xfer_port: quoted(record, "xfer_port: ")?.parse().ok()?,
         })
-        .collect();
-    if found.is_empty() { first_line(message).to_owned() } else { format!("{what}: {}", found.join(", ")) }
+    };
+    message.split_once(": [")?.1.split("DatanodeIdProto {").skip(1).map(node).collect()
 }
 
 #[cfg(test)]

@@ -95,6 +95,8 @@ pub(super) struct Cluster {
     rounds: Mutex<Rounds>,
     /// When a write last failed at a DataNode.
     failed: Mutex<Option<Instant>>,
+    /// The file and offset that a DataNode last delivered.
+    last_read: Mutex<Option<(String, u64)>>,
 }
 
 #[derive(Debug)]
@@ -142,6 +144,7 @@ impl Cluster {
             current,
             rounds: Mutex::default(),
             failed: Mutex::default(),
+            last_read: Mutex::default(),
         })
     }
 
@@ -158,6 +161,16 @@ impl Cluster {
     /// Whether new blocks may be given to a DataNode that is dead.
     pub(super) fn may_have_dead_datanode(&self) -> bool {
         locked(&self.failed).is_some_and(|at| at.elapsed() < UNNOTICED)
+    }
+
+    /// A DataNode delivered the byte at this offset of a file.
+    pub(super) fn note_read(&self, path: &str, offset: u64) {
+        *locked(&self.last_read) = Some((path.to_owned(), offset));
+    }
+
+    /// See [`Cluster::note_read`].
+    pub(super) fn last_read(&self) -> Option<(String, u64)> {
+        locked(&self.last_read).clone()
     }
 
     pub(super) fn client(&self) -> Client {

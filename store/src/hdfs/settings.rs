@@ -399,6 +399,8 @@ fn number(properties: &BTreeMap<String, String>, key: &str) -> Result<Option<u64
 fn complete(properties: &mut BTreeMap<String, String>, nameservice: Option<&str>, nodes: &[Namenode], secure: bool) {
     let authentication = if secure { "kerberos" } else { "simple" };
     properties.insert("hadoop.security.authentication".to_owned(), authentication.to_owned());
+    // An observer NameNode may not show yet what another Coffer process has just written, so only the active one is read.
+    properties.retain(|name, _| !name.starts_with("dfs.client.failover.proxy.provider"));
     if let Some(name) = nameservice {
         let ids: Vec<&str> = nodes.iter().map(|node| node.id.as_str()).collect();
         properties.insert(format!("dfs.ha.namenodes.{name}"), ids.join(","));

@@ -6,7 +6,7 @@
 use super::pool::ANSWER_WITHIN;
 use super::{Place, failure};
 use crate::path::TEMPORARY;
-use crate::{Child, ObjectInfo, path};
+use crate::{Child, ObjectInfo};
 use coffer_stdx::{Error, ErrorKind, Result, retry};
 use hdfs_native::HdfsError;
 use hdfs_native::client::{FileStatus, ListStatusIterator};
@@ -80,7 +80,8 @@ impl Walk {
         self.open.push(Level { folder, entries, last: None, passing: false, breaks: 0 });
     }
 
-    /// What comes next; none at the end. After an error it goes on behind the folder that cannot be listed.
+    /// What comes next, whatever its name; none at the end.
+    /// After an error it goes on behind the folder that cannot be listed.
     pub(super) async fn next(&mut self) -> Result<Option<Child>> {
         while let Some(level) = self.open.last_mut() {
             let doing = format!("list {}", self.place.shown(&level.folder));
@@ -162,7 +163,6 @@ impl Walk {
         if self.depth == Depth::Temporary {
             return name.starts_with(TEMPORARY).then(|| Child::Object(info(path, &entry)));
         }
-        path::check(&path).ok()?;
         Some(if entry.isdir { Child::Folder(path) } else { Child::Object(info(path, &entry)) })
     }
 }

@@ -1,16 +1,17 @@
 //! Listing a directory tree page by page: memory holds one open directory per level and one page.
 //!
-//! What appears or goes during the walk may be listed or not; files that are no objects (temporary, special, or with
-//! names no object path can have) are passed over.
+//! What appears or goes during the walk may be listed or not. Temporary files are passed over.
 
 use super::info;
-use crate::{Child, path};
+use crate::{Child, Entry, path};
 use coffer_stdx::Result;
 use coffer_stdx::error::Context;
-use std::fs::{self, DirEntry, ReadDir};
+use std::fs::{self, DirEntry, Metadata, ReadDir};
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// Most links to directories that are followed inside one another, which ends any cycle.
+const MAX_NESTED_LINKS: u32 = 3;
 /// Entries of one page.
 const PAGE: usize = 1_000;
 
@@ -23,82 +24,128 @@ pub(super) enum Depth {
     One,
 }
 
+/// How a walk treats links and directories that it may not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// Links are not followed, and such a directory is an error.
+    Plain,
+    /// Links are followed, and such a directory is an unreadable entry.
+    Complete,
+}
+
 /// A walk that has got somewhere.
 #[derive(Debug)]
 pub(super) struct Walk {
     root: PathBuf,
     depth: Depth,
-    // Open directories, outermost first, with their path below the root.
-    open: Vec<(String, ReadDir)>,
+    reach: Reach,
+    /// Outermost first.
+    open: Vec<Level>,
+}
+
+#[derive(Debug)]
+struct Level {
+    /// Its path below the root.
+    folder: String,
+    entries: ReadDir,
+    /// Links that were followed to get here.
+    links: u32,
 }
 
 impl Walk {
     /// At the beginning of the folder `prefix`.
-    pub(super) fn start(root: &Path, prefix: &str, depth: Depth) -> Result<Walk> {
-        let mut walk = Walk { root: root.to_owned(), depth, open: Vec::new() };
-        walk.enter(prefix.to_owned())?;
+    pub(super) fn start(root: &Path, prefix: &str, depth: Depth, reach: Reach) -> Result<Walk> {
+        let mut walk = Walk { root: root.to_owned(), depth, reach, open: Vec::new() };
+        walk.enter(prefix, 0).context(|| format!("list {}", root.join(prefix).display()))?;
         Ok(walk)
     }
 
     /// The next entries; none at the end.
-    pub(super) fn page(&mut self) -> Result<Vec<Child>> {
+    pub(super) fn page(&mut self) -> Result<Vec<Entry>> {
         let mut page = Vec::new();
         while page.len() < PAGE {
-            let Some((folder, entries)) = self.open.last_mut() else { break };
-            match entries.next() {
-                None => drop(self.open.pop()),
-                Some(entry) => {
-                    let entry = entry.context(|| format!("list {}", self.root.join(&*folder).display()))?;
-                    let Some(path) = object_path(folder, &entry) else { continue };
-                    self.visit(path, &entry, &mut page)?;
+            let Some(level) = self.open.last_mut() else { break };
+            let Some(entry) = level.entries.next() else {
+                self.open.pop();
+                continue;
+            };
+            let entry = entry.context(|| format!("list {}", self.root.join(&level.folder).display()))?;
+            if is_temporary(&entry) {
+                continue;
+            }
+            let (path, links) = (path::join(&level.folder, &entry.file_name().to_string_lossy()), level.links);
+            match self.visit(&path, &entry, links) {
+                Ok(found) => page.extend(found),
+                Err(error) if is_gone(&error) => {}
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied && self.reach == Reach::Complete => {
+                    page.push(unreadable(&path, false, error.to_string()));
                 }
+                Err(error) => return Err(error).context(|| format!("list {}", entry.path().display())),
             }
         }
         Ok(page)
     }
 
-    fn visit(&mut self, path: String, entry: &DirEntry, page: &mut Vec<Child>) -> Result<()> {
-        match entry.metadata() {
-            Ok(meta) if meta.is_dir() && self.depth == Depth::All => self.enter(path),
-            Ok(meta) if meta.is_dir() => {
-                // What an operator made by hand, or a put is about to fill, is no folder yet.
-                let filled = match fs::read_dir(entry.path()) {
-                    Ok(mut inside) => inside.any(|entry| entry.is_ok_and(|entry| is_entry(&entry))),
-                    Err(error) => !is_gone(&error),
-                };
-                if filled {
-                    page.push(Child::Folder(path));
+    fn visit(&mut self, path: &str, entry: &DirEntry, mut links: u32) -> io::Result<Option<Entry>> {
+        let mut meta = entry.metadata()?;
+        if meta.is_symlink() && self.reach == Reach::Complete {
+            links += 1;
+            meta = match follow(&entry.path(), links) {
+                Ok(target) => target,
+                Err(error) => {
+                    return Ok(Some(unreadable(path, false, format!("the link cannot be followed: {error}"))));
                 }
-                Ok(())
-            }
-            Ok(meta) if meta.is_file() => {
-                page.push(Child::Object(info(&path, &meta)));
-                Ok(())
-            }
-            Err(error) if !is_gone(&error) => Err(error).context(|| format!("look at {}", entry.path().display())),
-            Ok(_) | Err(_) => Ok(()),
+            };
         }
+        if entry.file_name().to_str().is_none() {
+            return Ok(Some(unreadable(path, !meta.is_dir(), "its name is not UTF-8".to_owned())));
+        }
+        if meta.is_file() {
+            return Ok(Entry::checked(Child::Object(info(path, &meta))));
+        }
+        if !meta.is_dir() {
+            return Ok(Some(unreadable(path, true, "it is not a regular file".to_owned())));
+        }
+        if self.depth == Depth::All && path::fault(path).is_none() {
+            return self.enter(path, links).map(|()| None);
+        }
+        // What an operator made by hand, or a put is about to fill, is no folder yet.
+        let is_filled = match fs::read_dir(entry.path()) {
+            Ok(mut inside) => inside.any(|entry| !entry.is_ok_and(|entry| is_temporary(&entry))),
+            Err(error) if self.reach == Reach::Complete => return Err(error),
+            Err(error) => !is_gone(&error),
+        };
+        Ok(Entry::checked(Child::Folder(path.to_owned())).filter(|_| is_filled))
     }
 
-    fn enter(&mut self, folder: String) -> Result<()> {
-        let dir = self.root.join(&folder);
-        match fs::read_dir(&dir) {
-            Ok(entries) => self.open.push((folder, entries)),
+    fn enter(&mut self, folder: &str, links: u32) -> io::Result<()> {
+        match fs::read_dir(self.root.join(folder)) {
+            Ok(entries) => self.open.push(Level { folder: folder.to_owned(), entries, links }),
             Err(error) if is_gone(&error) => {}
-            Err(error) => return Err(error).context(|| format!("list {}", dir.display())),
+            Err(error) => return Err(error),
         }
         Ok(())
     }
 }
 
-fn object_path(folder: &str, entry: &DirEntry) -> Option<String> {
-    let path = path::join(folder, entry.file_name().to_str()?);
-    path::check(&path).ok().map(|()| path)
+/// The target of a link, which is the last of `links` nested ones.
+fn follow(link: &Path, links: u32) -> io::Result<Metadata> {
+    let target = fs::metadata(link)?;
+    if target.is_dir() {
+        let parent = fs::canonicalize(link.parent().unwrap_or(link))?;
+        if links > MAX_NESTED_LINKS || parent.starts_with(fs::canonicalize(link)?) {
+            return Err(io::Error::other("it leads to a directory that contains it, or through too many links"));
+        }
+    }
+    Ok(target)
 }
 
-/// Whether this is something that may be shown.
-fn is_entry(entry: &DirEntry) -> bool {
-    entry.file_name().to_str().is_some_and(|name| path::check(name).is_ok())
+fn unreadable(path: &str, is_file: bool, reason: String) -> Entry {
+    Entry::Unreadable { path: path.replace(char::is_control, "\u{fffd}"), is_file, reason }
+}
+
+fn is_temporary(entry: &DirEntry) -> bool {
+    entry.file_name().as_encoded_bytes().starts_with(path::TEMPORARY.as_bytes())
 }
 
 fn is_gone(error: &io::Error) -> bool {

@@ -10,6 +10,7 @@
 
 use super::failure::Failure;
 use super::settings::Settings;
+use aws_sdk_s3::config::http::HttpRequest;
 use base64::Engine as _;
 use coffer_stdx::ErrorKind;
 use md5::{Digest as _, Md5};
@@ -37,7 +38,7 @@ impl Headers {
     }
 
     pub(super) fn content_md5(self, body: &[u8]) -> Option<String> {
-        self.md5.then(|| base64::engine::general_purpose::STANDARD.encode(Md5::digest(body)))
+        self.md5.then(|| md5_of(body))
     }
 
     /// Whether the signature has to cover the body, because nothing else protects it.
@@ -53,6 +54,17 @@ impl Headers {
             return Some(Headers { conditional: false, ..self });
         }
         (!self.md5 && blames("contentmd5")).then_some(Headers { md5: true, ..self })
+    }
+}
+
+fn md5_of(body: &[u8]) -> String {
+    base64::engine::general_purpose::STANDARD.encode(Md5::digest(body))
+}
+
+/// Adds `Content-MD5` to a request with an XML body. Some services accept no other digest there.
+pub(super) fn add_md5(request: &mut HttpRequest) {
+    if let Some(digest) = request.body().bytes().map(md5_of) {
+        request.headers_mut().insert("content-md5", digest);
     }
 }
 

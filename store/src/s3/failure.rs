@@ -204,7 +204,7 @@ impl Request {
             (ErrorKind::Denied, _) => format!(
                 "; check the keys and their permissions on the bucket '{bucket}': reading needs s3:GetObject and \
                  s3:ListBucket (without it a missing object answers 403), writing also s3:PutObject, s3:DeleteObject and \
-                 s3:AbortMultipartUpload"
+                 s3:AbortMultipartUpload; SSE-KMS needs kms:GenerateDataKey and kms:Decrypt on its key"
             ),
             (ErrorKind::NoSpace, _) => format!("; free space in the bucket '{bucket}', or raise its quota"),
             _ => String::new(),

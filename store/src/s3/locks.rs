@@ -3,9 +3,10 @@
 //! A bucket with Object Lock is versioned. A plain DELETE there always succeeds: it adds a delete marker, which hides a locked
 //! object and frees no space. `purge` deletes by version id instead, which the service refuses for a locked version.
 
+use super::dialect::add_md5;
 use super::failure::Failure;
 use super::{ANSWER_WITHIN, DELETES_UNDER_WAY, GIVE_UP_AFTER, Inner, S3Store, answered, milliseconds};
-use crate::lock::{LockMode, LockState, Retention};
+use crate::lock::{LockMode, LockState, LockSupport, Retention};
 use aws_sdk_s3::operation::head_object::HeadObjectOutput;
 use aws_sdk_s3::primitives::DateTime;
 use aws_sdk_s3::types::{ObjectLockLegalHoldStatus, ObjectLockMode, ObjectLockRetention, ObjectLockRetentionMode};
@@ -16,6 +17,8 @@ use std::collections::BTreeMap;
 
 /// Versions and delete markers that one purge holds in memory, about 200 bytes each.
 const MAX_VERSIONS: usize = 1_000_000;
+/// The error codes of AWS and Ceph for an object without retention in a bucket with Object Lock.
+const NO_RETENTION: [&str; 2] = ["NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError"];
 /// A refusal is put down to a retention that ended up to this long ago by this host's clock.
 const CLOCK_SKEW_MS: u64 = 60_000;
 
@@ -54,6 +57,26 @@ impl Inner {
         Ok(state_of(&self.look(&self.key(path)?).await?))
     }
 
+    /// HEAD silently omits a retention that the credentials may not read, whereas GetObjectRetention is refused.
+    pub(super) async fn lock_support(&self, path: &str) -> Result<LockSupport> {
+        let key = self.key(path)?;
+        let head = self.look(&key).await?;
+        let get = self.client().await.get_object_retention().bucket(&self.settings.bucket).key(&key);
+        let Err(Failure { error, code, .. }) =
+            answered(&self.request("read the retention of", &key), ANSWER_WITHIN, get.send()).await
+        else {
+            return Ok(if head.version_id().is_some() { LockSupport::Visible } else { LockSupport::Absent });
+        };
+        match error.kind() {
+            _ if NO_RETENTION.contains(&code.as_str()) => Ok(LockSupport::Visible),
+            // Object Lock requires versioning.
+            _ if head.version_id().is_none() => Ok(LockSupport::Absent),
+            ErrorKind::Denied => Ok(LockSupport::Hidden),
+            kind if kind.is_transient() => Err(error),
+            _ => Ok(LockSupport::Absent),
+        }
+    }
+
     pub(super) async fn lock(&self, path: &str, wanted: Retention) -> Result<()> {
         let current = self.lock_state(path).await?.retention;
         if current.is_some_and(|current| current.until_ms >= wanted.until_ms) {
@@ -84,7 +107,8 @@ impl Inner {
         let until = DateTime::from_secs(retention.until_ms.div_ceil(1_000) as i64);
         let retention = ObjectLockRetention::builder().mode(mode).retain_until_date(until).build();
         let put = self.client().await.put_object_retention().bucket(&self.settings.bucket).key(&key);
-        answered(&self.request("lock", &key), ANSWER_WITHIN, put.retention(retention).send()).await?;
+        let put = put.retention(retention).customize().mutate_request(add_md5);
+        answered(&self.request("lock", &key), ANSWER_WITHIN, put.send()).await?;
         Ok(())
     }
 
@@ -122,10 +146,15 @@ impl Inner {
                     "'{key}' has more than {MAX_VERSIONS} object versions: delete them with the provider's tools"
                 )));
             }
-            if page.is_truncated() != Some(true) || page.next_key_marker().is_none() {
+            let given = |marker: Option<&str>| marker.filter(|marker| !marker.is_empty()).map(str::to_owned);
+            let next = (given(page.next_key_marker()), given(page.next_version_id_marker()));
+            if !page.is_truncated().unwrap_or(next.0.is_some()) {
                 return Ok(histories);
             }
-            at = (page.next_key_marker().map(str::to_owned), page.next_version_id_marker().map(str::to_owned));
+            if next.0.is_none() || next == at {
+                return Err(self.incomplete("list the versions of", key));
+            }
+            at = next;
         }
     }
 

@@ -21,7 +21,7 @@ use crate::budget::Permit;
 use crate::{ByteStream, ObjectInfo, PutOptions};
 use aws_sdk_s3::operation::upload_part::UploadPartOutput;
 use aws_sdk_s3::primitives::ByteStream as Payload;
-use aws_sdk_s3::types::{ChecksumAlgorithm, CompletedMultipartUpload, CompletedPart};
+use aws_sdk_s3::types::{ChecksumAlgorithm, CompletedMultipartUpload, CompletedPart, StorageClass};
 use bytes::Bytes;
 use coffer_stdx::retry::Policy;
 use coffer_stdx::time::now_ms;
@@ -55,15 +55,22 @@ pub(super) struct Upload {
     path: String,
     key: String,
     options: PutOptions,
+    class: Option<StorageClass>,
     sizes: Sizes,
     /// No other put has it.
     mark: String,
 }
 
 impl Upload {
-    pub(super) fn new(inner: Arc<Inner>, path: &str, key: String, options: PutOptions) -> Upload {
+    pub(super) fn new(
+        inner: Arc<Inner>,
+        path: &str,
+        key: String,
+        options: PutOptions,
+        class: Option<StorageClass>,
+    ) -> Upload {
         let sizes = Sizes::new(options.length_hint, inner.scale.smallest_part, inner.parts.total());
-        Upload { inner, path: path.to_owned(), key, options, sizes, mark: Uuid::new_v4().simple().to_string() }
+        Upload { inner, path: path.to_owned(), key, options, class, sizes, mark: Uuid::new_v4().simple().to_string() }
     }
 
     pub(super) async fn run(&self, body: ByteStream) -> Result<ObjectInfo> {
@@ -119,7 +126,7 @@ impl Upload {
         let (request, settings) = (self.request("put"), &self.inner.settings);
         let put = self.inner.client().await.put_object().bucket(&settings.bucket).key(&self.key);
         let put = put.set_server_side_encryption(settings.encryption.clone());
-        let put = put.set_ssekms_key_id(settings.kms_key.clone()).set_storage_class(settings.storage_class.clone());
+        let put = put.set_ssekms_key_id(settings.kms_key.clone()).set_storage_class(self.class.clone());
         let put = put.set_metadata(self.options.create_new.then(|| self.marked()));
         let put = put.set_if_none_match(headers.if_none_match()).set_content_md5(headers.content_md5(body));
         let put = put.body(Payload::from(body.clone())).customize();
@@ -176,7 +183,7 @@ impl Upload {
             let create = self.inner.client().await.create_multipart_upload().bucket(&settings.bucket).key(&self.key);
             let create = create.set_server_side_encryption(settings.encryption.clone());
             let create = create.set_ssekms_key_id(settings.kms_key.clone());
-            let create = create.set_storage_class(settings.storage_class.clone());
+            let create = create.set_storage_class(self.class.clone());
             let create = create.set_checksum_algorithm(settings.checksums.then_some(ChecksumAlgorithm::Crc32));
             let create = create.set_metadata(Some(self.marked()));
             Ok(answered(&request, ANSWER_WITHIN, create.send()).await?)

@@ -74,3 +74,22 @@ async fn properties_set_the_headers_from_the_start() -> Result<()> {
     assert_eq!(with_header(&requests, MD5), [1]);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_retention_is_put_with_its_md5() -> Result<()> {
+    use coffer_store::lock::{LockMode, Retention};
+    let (store, requests) = scripted(vec![stored(); 3]).await?;
+    store.lock("a", Retention { mode: LockMode::Compliance, until_ms: 1_000 }).await?;
+    store.stat("a").await?;
+    assert_eq!(with_header(&requests, "content-md5: "), [1]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn metadata_does_not_get_the_storage_class() -> Result<()> {
+    let (store, requests) = scripted_with(vec![stored(); 2], &[("s3.storage_class", "STANDARD_IA")]).await?;
+    store.put("pack", from_bytes("abc"), PutOptions::default()).await?;
+    store.put_metadata("lease", from_bytes("abc"), PutOptions::default()).await?;
+    assert_eq!(with_header(&requests, "x-amz-storage-class"), [0]);
+    Ok(())
+}

@@ -2,6 +2,7 @@
 
 mod dialects;
 mod environment;
+mod listings;
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, ErrorKind, Result};

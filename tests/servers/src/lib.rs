@@ -70,6 +70,20 @@ impl Hdfs {
         }
     }
 
+    /// The files in which DataNodes keep the finished blocks that start with `start`.
+    pub fn block_files(&self, start: &[u8]) -> std::io::Result<Vec<PathBuf>> {
+        let (mut open, mut found) = (vec![PathBuf::from(self.fact("dir")).join("data")], Vec::new());
+        while let Some(path) = open.pop() {
+            // A DataNode deletes blocks and folders at any time.
+            open.extend(std::fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
+            let is_block = path.extension().is_none() && path.to_string_lossy().contains("/blk_");
+            if is_block && std::fs::read(&path).is_ok_and(|bytes| bytes.starts_with(start)) {
+                found.push(path);
+            }
+        }
+        if found.is_empty() { Err(Error::other("no block starts with these bytes")) } else { Ok(found) }
+    }
+
     /// A folder that everybody may write to.
     pub fn folder(&self, path: &str) -> std::io::Result<()> {
         self.tell(&format!("web PUT {path} op=MKDIRS&permission=777")).map(drop)

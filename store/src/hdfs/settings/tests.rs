@@ -161,3 +161,14 @@ fn the_deprecated_name_of_the_default_file_system_is_read() {
     assert_eq!(parse("hdfs:///x", &[], &[old, current]).unwrap().cluster.url, current.1);
     assert!(same_property(old.0, current.0));
 }
+
+#[test]
+fn observer_reads_are_never_used() {
+    let provider = [(
+        "dfs.client.failover.proxy.provider.ns",
+        "org.apache.hadoop.hdfs.server.namenode.ha.ObserverReadProxyProvider",
+    )];
+    for (given, site) in [(&HA[..], &provider[..]), (&provider[..], &HA[..])] {
+        assert!(!parse("hdfs://ns/x", given, site).unwrap().cluster.properties.contains_key(provider[0].0));
+    }
+}

@@ -1,0 +1,103 @@
+//! The entries of a complete listing, and their form on the wire.
+
+use crate::{Child, ChildStream, ObjectInfo, ObjectStream, path};
+use coffer_proto::v1;
+use coffer_stdx::Result;
+use futures::future::ready;
+use futures::{Stream, StreamExt, TryStreamExt};
+use std::pin::Pin;
+
+/// The answer of [`crate::Store::entries`]. An error ends it.
+pub type EntryStream = Pin<Box<dyn Stream<Item = Result<Entry>> + Send>>;
+
+/// Anything that exists in a folder, except temporary files and empty folders.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Entry {
+    /// An object.
+    Object(ObjectInfo),
+    /// A folder, in a listing that is not recursive.
+    Folder(String),
+    /// Something that cannot be read, such as a broken link or a name that is no valid object path.
+    Unreadable {
+        /// The path below the location, for display only.
+        path: String,
+        /// False if it may be a folder.
+        is_file: bool,
+        /// Why it cannot be read.
+        reason: String,
+    },
+}
+
+impl Entry {
+    /// The path below the location.
+    pub fn path(&self) -> &str {
+        match self {
+            Entry::Object(ObjectInfo { path, .. }) | Entry::Folder(path) | Entry::Unreadable { path, .. } => path,
+        }
+    }
+
+    /// `child`, or an unreadable entry if its path is not valid. `None` for a temporary file.
+    pub(crate) fn checked(child: Child) -> Option<Entry> {
+        if child.path().rsplit('/').next().is_some_and(|name| name.starts_with(path::TEMPORARY)) {
+            return None;
+        }
+        Some(match path::fault(child.path()) {
+            None => child.into(),
+            Some(fault) => Entry::Unreadable {
+                path: child.path().replace(char::is_control, "\u{fffd}"),
+                is_file: matches!(child, Child::Object(_)),
+                reason: format!("its path {fault}"),
+            },
+        })
+    }
+}
+
+impl From<Child> for Entry {
+    fn from(child: Child) -> Entry {
+        match child {
+            Child::Object(info) => Entry::Object(info),
+            Child::Folder(path) => Entry::Folder(path),
+        }
+    }
+}
+
+impl From<Entry> for v1::FolderEntry {
+    fn from(entry: Entry) -> v1::FolderEntry {
+        match entry {
+            Entry::Object(ObjectInfo { path, bytes, modified_ms }) => {
+                v1::FolderEntry { path, bytes, modified_ms, ..v1::FolderEntry::default() }
+            }
+            Entry::Folder(path) => v1::FolderEntry { path, folder: true, ..v1::FolderEntry::default() },
+            Entry::Unreadable { path, is_file, reason } => {
+                v1::FolderEntry { path, folder: !is_file, unreadable: reason, ..v1::FolderEntry::default() }
+            }
+        }
+    }
+}
+
+impl From<v1::FolderEntry> for Entry {
+    fn from(entry: v1::FolderEntry) -> Entry {
+        let v1::FolderEntry { path, bytes, modified_ms, folder, unreadable } = entry;
+        match folder {
+            _ if !unreadable.is_empty() => Entry::Unreadable { path, is_file: !folder, reason: unreadable },
+            true => Entry::Folder(path),
+            false => Entry::Object(ObjectInfo { path, bytes, modified_ms }),
+        }
+    }
+}
+
+/// Only the objects.
+pub(crate) fn objects(entries: EntryStream) -> ObjectStream {
+    entries.try_filter_map(|entry| ready(Ok(if let Entry::Object(info) = entry { Some(info) } else { None }))).boxed()
+}
+
+/// Only the objects and folders.
+pub(crate) fn children(entries: EntryStream) -> ChildStream {
+    let readable = |entry| match entry {
+        Entry::Object(info) => Some(Child::Object(info)),
+        Entry::Folder(path) => Some(Child::Folder(path)),
+        Entry::Unreadable { .. } => None,
+    };
+    entries.try_filter_map(move |entry| ready(Ok(readable(entry)))).boxed()
+}

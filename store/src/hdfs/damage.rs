@@ -1,0 +1,111 @@
+//! Tells a damaged block from an outage after a read has failed.
+//!
+//! hdfs-native reports "All DataNodes failed" for a wrong checksum, a missing replica and a refused connection alike. A block
+//! is damaged only on evidence about every replica; anything else stays a transient error. With simple authentication each
+//! DataNode is asked directly. With Kerberos, which those requests do not speak, the block counts as damaged if its DataNodes
+//! answer, another read succeeds, and this read keeps failing.
+
+use super::pool::{ANSWER_WITHIN, Cluster};
+use super::replica::{self, DatanodeId, Replica};
+use super::{diagnose, failure};
+use coffer_stdx::Error;
+use futures::future::join_all;
+use futures::{StreamExt, TryStreamExt};
+use hdfs_native::HdfsError;
+use std::ops::Range;
+use std::time::Duration;
+
+/// Bytes that are read again from where the read failed. This covers a DataNode's largest packet.
+const PROBE_BYTES: u64 = 1 << 20;
+/// How often a read must fail again before Kerberos clusters call it damage.
+const CONFIRMATIONS: u32 = 2;
+/// A repeated read that takes longer has met a DataNode that hangs.
+const REREAD_TIMEOUT: Duration = Duration::from_secs(3);
+const MISSING: &str = "HDFS has no readable replica of the block";
+
+/// Whether the error is about an HDFS block that may come back with a DataNode or its disk. Holds through a broker too.
+pub fn is_missing_block(error: &Error) -> bool {
+    error.message().contains(MISSING)
+}
+
+enum Damage {
+    Corrupt,
+    Missing,
+}
+
+/// A read that stopped at the start of `rest`.
+pub(super) struct FailedRead<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) path: &'a str,
+    pub(super) rest: Range<u64>,
+}
+
+impl FailedRead<'_> {
+    /// `Corrupt` if the block is damaged, otherwise `error` as [`failure::failed`] describes it.
+    pub(super) async fn classify(&self, doing: &str, error: HdfsError) -> Error {
+        let damage = match tried_nodes(&error) {
+            Some(nodes) if self.cluster.settings.kerberos.is_some() => self.infer(&nodes).await,
+            Some(_) => self.inspect().await,
+            None => None,
+        };
+        let problem = match damage {
+            Some(Damage::Corrupt) => "every replica of the HDFS block is corrupt",
+            Some(Damage::Missing) => MISSING,
+            None => return failure::failed(doing, &self.cluster.settings, error),
+        };
+        Error::corrupt(format!("{problem}; see hdfs fsck ({doing})"))
+    }
+
+    fn probed(&self) -> Range<u64> {
+        self.rest.start..self.rest.end.min(self.rest.start.saturating_add(PROBE_BYTES))
+    }
+
+    async fn inspect(&self) -> Option<Damage> {
+        let settings = &self.cluster.settings;
+        let block = diagnose::block_at(settings, self.path, self.rest.start).await?;
+        if block.nodes.is_empty() {
+            // Without any live DataNode the cluster is down, and nothing is known about this block.
+            return diagnose::room(settings).await.map(|_| Damage::Missing);
+        }
+        if block.corrupt {
+            return Some(Damage::Corrupt);
+        }
+        let addresses = block.nodes.iter().map(|node| Some(node.id.as_ref()?.address(settings.by_hostname())));
+        let addresses: Vec<String> = addresses.collect::<Option<_>>()?;
+        let replicas = join_all(addresses.iter().map(|address| replica::check(address, &block, self.probed()))).await;
+        if replicas.contains(&Replica::NotDamaged) {
+            return None;
+        }
+        Some(if replicas.contains(&Replica::Missing) { Damage::Missing } else { Damage::Corrupt })
+    }
+
+    async fn infer(&self, nodes: &[DatanodeId]) -> Option<Damage> {
+        let (good_path, good_offset) = self.cluster.last_read()?;
+        let addresses: Vec<String> =
+            nodes.iter().map(|node| node.address(self.cluster.settings.by_hostname())).collect();
+        for _ in 0..CONFIRMATIONS {
+            let answers = join_all(addresses.iter().map(|address| diagnose::connects(address))).await;
+            answers.iter().all(Result::is_ok).then_some(())?;
+            self.reread(&good_path, good_offset..good_offset + 1).await?.ok()?;
+            let failed = tried_nodes(&self.reread(self.path, self.probed()).await?.err()?)?;
+            failed.iter().all(|node| nodes.contains(node)).then_some(())?;
+        }
+        Some(Damage::Missing)
+    }
+
+    /// Reads the first packet of `range` with fresh block locations. `None` if it cannot be tried, or takes too long.
+    async fn reread(&self, path: &str, range: Range<u64>) -> Option<Result<(), HdfsError>> {
+        let opened = self.cluster.ask_once("open a file again", ANSWER_WITHIN, |client| {
+            let path = path.to_owned();
+            async move { client.read(&path).await }
+        });
+        let reader = opened.await.ok().filter(|reader| range.end <= reader.file_length() as u64)?;
+        let mut packets = reader.read_range_stream(range.start as usize, (range.end - range.start) as usize).boxed();
+        tokio::time::timeout(REREAD_TIMEOUT, packets.try_next()).await.ok().map(|packet| packet.map(drop))
+    }
+}
+
+fn tried_nodes(error: &HdfsError) -> Option<Vec<DatanodeId>> {
+    let HdfsError::DataTransferError(message) = error else { return None };
+    failure::failed_datanodes(message)
+}

@@ -1,0 +1,114 @@
+//! Listings, page by page. A listing is complete or fails, because deletion relies on it.
+//!
+//! A service that knows only the first version of ListObjects answers a request of the second without a continuation token.
+//! The listing then continues with the markers of the first version.
+
+use super::{ANSWER_WITHIN, GIVE_UP_AFTER, Inner, S3Store, answered, milliseconds};
+use crate::{Child, Entry, EntryStream, ObjectInfo};
+use aws_sdk_s3::types::{CommonPrefix, Object};
+use coffer_stdx::{Error, Result};
+use futures::{StreamExt, TryStreamExt, stream};
+use std::sync::Arc;
+
+/// How far a listing goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Depth {
+    All,
+    One,
+}
+
+/// Where a page begins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Cursor {
+    /// ListObjectsV2; `None` for the first page.
+    Token(Option<String>),
+    /// ListObjects, after this key.
+    Marker(String),
+}
+
+struct Page {
+    objects: Vec<Object>,
+    folders: Vec<CommonPrefix>,
+    is_truncated: bool,
+    /// Where the service says that the next page begins.
+    next: Option<Cursor>,
+}
+
+impl Page {
+    /// Where the listing continues after this page, which began at `at`. `None` if that is unknown or no further on.
+    fn continuation(&self, at: &Cursor) -> Option<Cursor> {
+        let keys =
+            self.objects.iter().filter_map(Object::key).chain(self.folders.iter().filter_map(CommonPrefix::prefix));
+        let next = self.next.clone().or_else(|| Some(Cursor::Marker(keys.max()?.to_owned())))?;
+        (next != *at).then_some(next)
+    }
+}
+
+impl Inner {
+    /// The entries below `folder`, which is a key prefix.
+    pub(super) fn entries(self: Arc<Self>, folder: String, depth: Depth) -> EntryStream {
+        let pages =
+            stream::try_unfold((self, folder, Some(Cursor::Token(None))), move |(inner, folder, at)| async move {
+                let Some(at) = at else { return Ok(None) };
+                let page = S3Store::RETRY.run_within(GIVE_UP_AFTER, || inner.page(&folder, depth, &at)).await?;
+                let next =
+                    page.is_truncated.then(|| page.continuation(&at).ok_or_else(|| inner.incomplete("list", &folder)));
+                let (next, entries) = (next.transpose()?, inner.entries_of(&page));
+                Ok::<_, Error>(Some((stream::iter(entries.into_iter().map(Ok)), (inner, folder, next))))
+            });
+        pages.try_flatten().boxed()
+    }
+
+    /// The error for a truncated listing that cannot be continued.
+    pub(super) fn incomplete(&self, operation: &str, key: &str) -> Error {
+        let request = self.request(operation, key);
+        Error::invalid(format!(
+            "{}: endpoint {} truncated the listing without saying where it continues. Use an endpoint that supports paging, \
+             and check any proxy in front of it",
+            request.doing, request.endpoint
+        ))
+    }
+
+    async fn page(&self, folder: &str, depth: Depth, at: &Cursor) -> Result<Page> {
+        let (client, request) = (self.client().await, self.request("list", folder));
+        let delimiter = (depth == Depth::One).then(|| "/".to_owned());
+        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+        let (objects, folders, is_truncated, next) = match at {
+            Cursor::Token(token) => {
+                let list =
+                    client.list_objects_v2().bucket(&self.settings.bucket).prefix(folder).set_delimiter(delimiter);
+                let page = answered(&request, ANSWER_WITHIN, list.set_continuation_token(token.clone()).send()).await?;
+                let next = given(page.next_continuation_token).map(|token| Cursor::Token(Some(token)));
+                (page.contents, page.common_prefixes, page.is_truncated, next)
+            }
+            Cursor::Marker(marker) => {
+                let list = client.list_objects().bucket(&self.settings.bucket).prefix(folder).set_delimiter(delimiter);
+                let page = answered(&request, ANSWER_WITHIN, list.marker(marker).send()).await?;
+                (page.contents, page.common_prefixes, page.is_truncated, given(page.next_marker).map(Cursor::Marker))
+            }
+        };
+        let is_truncated = is_truncated.unwrap_or(next.is_some());
+        Ok(Page { objects: objects.unwrap_or_default(), folders: folders.unwrap_or_default(), is_truncated, next })
+    }
+
+    fn entries_of(&self, page: &Page) -> Vec<Entry> {
+        let folders = page
+            .folders
+            .iter()
+            .filter_map(|folder| Some(Child::Folder(self.path_of(folder.prefix()?.strip_suffix('/')?)?)));
+        let objects = page.objects.iter().filter_map(|object| {
+            // Some tools store "folder/" as an object.
+            let path = self.path_of(object.key().filter(|key| !key.ends_with('/'))?)?;
+            let bytes = object.size().and_then(|bytes| u64::try_from(bytes).ok()).unwrap_or(0);
+            Some(Child::Object(ObjectInfo { path, bytes, modified_ms: milliseconds(object.last_modified()) }))
+        });
+        folders.chain(objects).filter_map(Entry::checked).collect()
+    }
+
+    fn path_of(&self, key: &str) -> Option<String> {
+        match self.settings.prefix.as_str() {
+            "" => Some(key.to_owned()),
+            prefix => key.strip_prefix(prefix)?.strip_prefix('/').map(str::to_owned),
+        }
+    }
+}
