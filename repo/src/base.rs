@@ -19,7 +19,7 @@ const MIN_SPARSE_WASTE: u64 = 8 << 20;
 pub struct BaseIndex {
     /// Their readable manifest parts.
     pub parts: Vec<BasePart>,
-    /// Referenced packs that are missing, truncated, damaged or about to be deleted.
+    /// Referenced packs that are missing, truncated, damaged, about to be deleted, or locked too weakly for the new snapshot.
     pub unusable: BTreeSet<PackId>,
     /// Packs of which the bases reference only a small share.
     pub sparse: BTreeSet<PackId>,
@@ -69,6 +69,7 @@ impl Repository {
         }
         let stored = self.packs_of(&all.jobs()).await?;
         index.unusable = all.unusable(&unusable, &stored);
+        index.unusable.extend(self.weakly_locked(all.packs.keys().copied().collect()).await?);
         let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
         let usage = all.packs.iter().map(|(id, usage)| PackUse { id: *id, size: size(id), referenced: usage.bytes });
         index.sparse = sparse_packs(usage);

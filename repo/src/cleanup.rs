@@ -35,9 +35,9 @@ impl Repository {
             let mut collector = Collector::new(self, &remover);
             // Leases do not matter here, and reading the store's clock would take a write.
             collector.clock = Some(0);
-            collector.scan().await?;
-            if collector.roots.values().flatten().any(|root| root.jobs.contains(packs)) {
-                tracing::warn!(%snapshot, "keeping the objects of a cancelled backup because a complete snapshot uses them");
+            let scan = collector.scan().await?;
+            if !scan.strays.is_empty() || collector.roots.values().flatten().any(|root| root.jobs.contains(packs)) {
+                tracing::warn!(%snapshot, "keeping the objects of a cancelled backup because a snapshot may use them");
                 return Ok(());
             }
         }

@@ -4,6 +4,7 @@
 //! deletion [intent](crate::intent), looks for references again, and deletes packs first and drop markers last. A crash
 //! leaves an intent and unreferenced objects, which the next run removes.
 
+use crate::census::TopLevel;
 use crate::garbage::Garbage;
 use crate::info::SnapshotInfo;
 use crate::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject};
@@ -11,6 +12,7 @@ use crate::lease::{FoundLease, Remover};
 use crate::object_lock::Locked;
 use crate::objects::{PARALLEL, Stat, concurrently, unless_transient};
 use crate::repository::Repository;
+use crate::stray::Stray;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +23,8 @@ pub(crate) type ObjectKey = (SnapshotId, SnapshotObject);
 pub(crate) struct Scan {
     pub(crate) snapshots: BTreeMap<SnapshotId, BTreeMap<SnapshotObject, Stat>>,
     pub(crate) leases: Vec<FoundLease>,
+    pub(crate) top: TopLevel,
+    pub(crate) strays: Vec<Stray>,
 }
 
 /// What an info references.
@@ -33,12 +37,13 @@ pub(crate) struct Root {
     meta: String,
 }
 
-/// A snapshot or lease whose references cannot be read.
+/// A snapshot, lease or stray whose references cannot be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Unreadable {
     pub(crate) error: Error,
     /// It could reference any pack.
     pub(crate) covers_all: bool,
+    is_stray: bool,
 }
 
 pub(crate) struct Collector<'a> {
@@ -46,7 +51,7 @@ pub(crate) struct Collector<'a> {
     remover: &'a Remover,
     /// The store's time, once known.
     pub(crate) clock: Option<u64>,
-    /// Whether the intact parts beside a corrupt info stand in for it. Otherwise it keeps every pack.
+    /// Whether the parts beside a corrupt info stand in for it. Otherwise, or if one is corrupt, it keeps every pack.
     pub(crate) salvages: bool,
     /// Infos are immutable, so each is read once.
     pub(crate) roots: BTreeMap<ObjectKey, Result<Root>>,
@@ -104,18 +109,22 @@ impl<'a> Collector<'a> {
         let repository = self.repository;
         // A reference moves from a lease to an info at commit, and from an info to a lease when a base is dropped. Reading
         // the leases both before and after the infos sees it either way.
-        let mut scan = Scan { snapshots: BTreeMap::new(), leases: self.leases().await? };
-        let list = |label: String| async move { Ok((repository.listing(&label).await?, label)) }.boxed();
-        for (objects, label) in concurrently(repository.labels().await?, list).await? {
-            for (object, stat) in objects {
-                scan.snapshots.entry(SnapshotId::new(&label, &object.timestamp)?).or_default().insert(object, stat);
+        let (leases, top) = (self.leases().await?, repository.top_level().await?);
+        let census = repository.census(&top, "").await?;
+        let mut scan = Scan { snapshots: BTreeMap::new(), leases, top, strays: census.strays };
+        for folder in census.folders {
+            for (object, stat) in folder.objects {
+                scan.snapshots
+                    .entry(SnapshotId::new(&folder.label, &object.timestamp)?)
+                    .or_default()
+                    .insert(object, stat);
             }
         }
         let mut new = scan.infos();
         new.retain(|key| !self.roots.contains_key(key));
         let read = |key: ObjectKey| {
             async move {
-                let root = repository.read_info_object(&key.0, &key.1).await.and_then(Root::of);
+                let root = repository.read_listed(&key.0, &key.1).await.and_then(|stored| Root::of(stored.info));
                 Ok((key, unless_transient(root)?))
             }
             .boxed()
@@ -139,6 +148,11 @@ impl<'a> Collector<'a> {
 
     /// Takes everything that `scan` references out of `garbage`.
     pub(crate) async fn mark(&mut self, scan: &Scan, garbage: &mut Garbage) -> Result<()> {
+        for stray in &scan.strays {
+            garbage.keep_all_packs();
+            let unreadable = Unreadable { error: Error::invalid(&*stray.problem), covers_all: true, is_stray: true };
+            self.unreadable.insert(format!("'{}'", stray.path), unreadable);
+        }
         let mut infos = scan.infos();
         infos.retain(|key| !self.marked.contains(key));
         // The newest snapshots reference most packs, and a snapshot that cannot reference the rest is not read.
@@ -159,8 +173,9 @@ impl<'a> Collector<'a> {
                 Some(Err(error)) => {
                     garbage.keep_objects(&key.0, |_| true);
                     match self.salvages && error.kind() == ErrorKind::Corrupt {
-                        true => self.mark_folder(scan, &key.0, garbage).await?,
-                        false => self.block(format!("snapshot {}", key.0), error, None, garbage),
+                        // The parts of a renamed snapshot are as unreadable as its info.
+                        true if self.mark_folder(scan, &key.0, garbage).await? => {}
+                        _ => self.block(format!("snapshot {}", key.0), error, None, garbage),
                     }
                 }
             }
@@ -225,19 +240,22 @@ impl<'a> Collector<'a> {
     }
 
     /// Keeps the packs of the intact manifest parts that stay in a snapshot's folder, whether or not an info names them.
-    pub(crate) async fn mark_folder(&mut self, scan: &Scan, id: &SnapshotId, garbage: &mut Garbage) -> Result<()> {
-        let Some(objects) = scan.snapshots.get(id) else { return Ok(()) };
+    /// Returns false if it met a corrupt part.
+    pub(crate) async fn mark_folder(&mut self, scan: &Scan, id: &SnapshotId, garbage: &mut Garbage) -> Result<bool> {
+        let Some(objects) = scan.snapshots.get(id) else { return Ok(true) };
+        let mut is_intact = true;
         for object in objects.keys() {
             if !object.is_part() || !garbage.has_packs() || garbage.has_object(id, object) {
                 continue;
             }
             match unless_transient(self.repository.evidence_of_part(id, &object.name()).await)? {
                 Ok(evidence) => evidence.packs.iter().for_each(|pack| garbage.keep_pack(pack)),
-                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) => {}
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) if error.kind() == ErrorKind::Corrupt => is_intact = false,
                 Err(error) => self.block(format!("snapshot {id}"), error, None, garbage),
             }
         }
-        Ok(())
+        Ok(is_intact)
     }
 
     /// Keeps the packs of `jobs`, or all packs, because `subject` cannot be read.
@@ -246,17 +264,15 @@ impl<'a> Collector<'a> {
             Some(jobs) => jobs.iter().for_each(|job| garbage.keep_packs_of(job)),
             None => garbage.keep_all_packs(),
         }
-        self.unreadable.insert(subject, Unreadable { error, covers_all: jobs.is_none() });
+        self.unreadable.insert(subject, Unreadable { error, covers_all: jobs.is_none(), is_stray: false });
     }
 
     /// Explains what was kept for lack of readable references.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let explain = |(subject, Unreadable { error, covers_all }): (&String, &Unreadable)| {
+        let explain = |(subject, Unreadable { error, covers_all, is_stray }): (&String, &Unreadable)| {
             let kept = if *covers_all { "all packs were kept" } else { "the packs that it may use were kept" };
-            format!(
-                "Cannot read the references of {subject}, so {kept}: {error}. Make it readable or drop it, then run PRUNE \
-                 REPOSITORY"
-            )
+            let advice = if *is_stray { "" } else { ". Make it readable or drop it" };
+            format!("Cannot read the references of {subject}, so {kept}: {error}{advice}, then run PRUNE REPOSITORY")
         };
         self.unreadable.iter().map(explain).collect()
     }

@@ -11,6 +11,7 @@ use crate::layout::{PackId, PackPrefix};
 use crate::objects::if_present;
 use crate::repository::Repository;
 use coffer_stdx::{ErrorKind, Result};
+use coffer_store::ObjectInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -75,7 +76,7 @@ impl Repository {
     /// The union of all intents.
     pub(crate) async fn pending_deletions(&self) -> Result<Intent> {
         let mut all = Intent::default();
-        for object in self.list_small(&self.layout.intents()).await? {
+        for object in self.intents().await? {
             let mut intent = self.read_intent(&object.path).await?;
             all.pack_prefixes.append(&mut intent.pack_prefixes);
             all.packs.append(&mut intent.packs);
@@ -86,7 +87,7 @@ impl Repository {
 
     /// Removes the intents of crashed removers once they can do no harm. `store_ms` is the store's time, if known.
     pub(crate) async fn remove_spent_intents(&self, store_ms: Option<u64>) -> Result<()> {
-        for object in self.list_small(&self.layout.intents()).await? {
+        for object in self.intents().await? {
             let intent = self.read_intent(&object.path).await?;
             let is_old = store_ms.is_some_and(|now| now.saturating_sub(object.modified_ms) > ABANDONED_MS);
             if (is_old || !intent.unfinished) && self.is_spent(&intent).await? {
@@ -94,6 +95,14 @@ impl Repository {
             }
         }
         Ok(())
+    }
+
+    /// The objects that are named like an intent, or like a renamed one.
+    async fn intents(&self) -> Result<Vec<ObjectInfo>> {
+        let has_checksum = |path: &str| path.split(|c: char| !c.is_ascii_hexdigit()).any(|run| run.len() == 64);
+        let mut objects = self.list_small(&self.layout.intents()).await?;
+        objects.retain(|object| has_checksum(self.layout.below_root(&object.path)));
+        Ok(objects)
     }
 
     async fn is_spent(&self, intent: &Intent) -> Result<bool> {
@@ -117,7 +126,7 @@ impl Repository {
             Err(error) if error.kind() == ErrorKind::Corrupt => Default::default(),
             read => read?.unwrap_or_default(),
         };
-        if self.layout.intent(&Checksum::of(&bytes)) != path {
+        if !path.to_lowercase().contains(&Checksum::of(&bytes).to_string()) {
             tracing::warn!(path, "ignoring a deletion intent that does not match its checksum");
             return Ok(Intent::default());
         }

@@ -3,6 +3,7 @@
 //! ```text
 //! __coffer_repository_<name>/
 //!   __repo_info
+//!   __probe_locks                                  only in a repository that uses Object Lock
 //!   keys/<b3>                                      only in an encrypted repository
 //!   packs/<prefix>/<aa>/<pack id>                  pack id = <prefix> <aa> <random>, 32 hex digits
 //!   __ss_<label>/__manifest_<timestamp>.<n>.<b3>
@@ -30,11 +31,11 @@ use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 const ROOT_PREFIX: &str = "__coffer_repository_";
-const REPO_INFO: &str = "__repo_info";
+pub(crate) const REPO_INFO: &str = "__repo_info";
 const PROBE_PREFIX: &str = "__probe_";
 const KEYS: &str = "keys";
 const PACKS: &str = "packs";
-const SNAPSHOT_PREFIX: &str = "__ss_";
+pub(crate) const SNAPSHOT_PREFIX: &str = "__ss_";
 const MANIFEST_PREFIX: &str = "__manifest_";
 const META_PREFIX: &str = "__meta_";
 const INFO_PREFIX: &str = "__info_";
@@ -90,6 +91,12 @@ pub fn check_timestamp(timestamp: &str) -> Result<()> {
         "backup timestamp '{}' does not have the form 2022-04-08-15-52-29: take it from SHOW SNAPSHOT",
         timestamp.escape_debug()
     )))
+}
+
+/// The first backup timestamp anywhere in `text`.
+pub(crate) fn timestamp_in(text: &str) -> Option<&str> {
+    let mut windows = (0..text.len()).filter_map(|at| text.get(at..at + TIMESTAMP_PATTERN.len()));
+    windows.find(|window| check_timestamp(window).is_ok())
 }
 
 /// The text form of a time, UTC.
@@ -395,7 +402,7 @@ impl Layout {
 
     /// The path that an object's encryption key is bound to. `None` for the objects that are never encrypted.
     pub(crate) fn encrypted_path<'a>(&self, path: &'a str) -> Option<&'a str> {
-        let below = path.strip_prefix(&self.root).and_then(|rest| rest.strip_prefix('/')).unwrap_or(path);
+        let below = self.below_root(path);
         let is_key = below.split_once('/').is_some_and(|(folder, _)| folder == KEYS);
         (below != REPO_INFO && !is_key).then_some(below)
     }
@@ -403,6 +410,22 @@ impl Layout {
     /// A small object that proves that we may write, read and delete.
     pub fn probe(&self, unique: &str) -> String {
         format!("{}/{PROBE_PREFIX}{unique}", self.root)
+    }
+
+    /// Exists once the repository uses Object Lock.
+    pub(crate) fn lock_probe(&self) -> String {
+        self.probe("locks")
+    }
+
+    /// The part of `path` below the root.
+    pub(crate) fn below_root<'a>(&self, path: &'a str) -> &'a str {
+        path.strip_prefix(&self.root).and_then(|rest| rest.strip_prefix('/')).unwrap_or(path)
+    }
+
+    /// Whether `path` is one of the folders below the root that hold no snapshot.
+    pub(crate) fn is_fixed_folder(&self, path: &str) -> bool {
+        let fixed = [self.keys(), self.packs(), self.leases(), self.intents(), self.holds(), self.health_records()];
+        fixed.iter().any(|folder| folder == path)
     }
 
     /// A pack.

@@ -7,15 +7,19 @@
 use crate::FORMAT_VERSION;
 use crate::info::{parse_json, to_json_within};
 use crate::layout::{PackPrefix, SnapshotId};
-use crate::objects::if_present;
+use crate::objects::{if_present, unless_transient};
 use crate::repository::Repository;
-use coffer_stdx::{ErrorKind, Result};
+use crate::stray::is_opaque;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 const MAX_LEASE_BYTES: u64 = 1 << 20;
 /// The duration assumed for a lease that cannot be parsed.
 const UNREADABLE_LEASE_MS: u64 = 86_400_000;
+/// What the names of the leases of jobs contain.
+const NAME_MARKS: [&str; 2] = ["backup-", "restore-"];
 
 /// The content of `leases/<name>`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,17 +83,29 @@ impl Repository {
     /// Reads all leases. `clock` caches the store's time, which is fetched only if there is a lease to judge.
     pub(crate) async fn leases(&self, remover: &Remover, clock: &mut Option<u64>) -> Result<Vec<FoundLease>> {
         let mut found = Vec::new();
-        for object in self.list_small(&self.layout.leases()).await? {
-            let path = object.path;
-            let content = match if_present(self.read_small(&path, MAX_LEASE_BYTES).await) {
-                Ok(None) => continue,
-                Ok(Some(bytes)) => {
-                    parse_json::<StoredLease<Lease>>(&bytes, &path, FORMAT_VERSION).map(|stored| stored.lease)
+        for entry in self.small_entries(&self.layout.leases()).await? {
+            let path = entry.path().to_owned();
+            let name = self.layout.below_root(&path).to_lowercase();
+            let may_be_lease = is_opaque(&entry) || NAME_MARKS.iter().any(|mark| name.contains(mark));
+            let object = match entry {
+                Entry::Object(object) => object,
+                Entry::Unreadable { reason, .. } if may_be_lease => {
+                    // Its age is unknown.
+                    found.push(FoundLease { path, content: Err(Error::invalid(reason)), remaining_ms: u64::MAX });
+                    continue;
                 }
-                // It failed decryption.
-                Err(error) if error.kind() == ErrorKind::Corrupt => Err(error),
-                Err(error) => return Err(error),
+                _ => continue,
             };
+            let read = match object.bytes <= MAX_LEASE_BYTES {
+                true => unless_transient(if_present(self.read_small(&path, MAX_LEASE_BYTES).await))?,
+                false => Err(Error::corrupt(format!("a lease cannot have {} bytes", object.bytes))),
+            };
+            let Some(bytes) = read.transpose() else { continue };
+            let stored = bytes.and_then(|bytes| parse_json::<StoredLease<Lease>>(&bytes, &path, FORMAT_VERSION));
+            let content = stored.map(|stored| stored.lease);
+            if !may_be_lease && content.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
+                continue;
+            }
             let duration_ms = content.as_ref().map_or(UNREADABLE_LEASE_MS, |lease| lease.duration_ms);
             let ended = path.rsplit('/').next().is_some_and(|name| remover.ended_leases.contains(name));
             let remaining_ms = match ended || duration_ms == 0 {

@@ -15,13 +15,14 @@
 //! Every byte read back is checked: blobs against the BLAKE3 in the manifest, parts, meta and info against the BLAKE3 in
 //! their own name, pack trailers and `__repo_info` against one inside.
 //!
-//! Modules, bottom to top: `checksum`, `layout` | `pack`, `plan`, `body` | `manifest`, `manifest_reader` |
-//! `meta`, `info`, `ownership`, `reuse` | `crypto`, `unlock` | `repository`, `objects`, `snapshots`, `writer`, `survey` | `lease`, `intent`, `guard`,
-//! `hold`, `health`, `summary` | `references`, `base`, `commit` | `garbage`, `object_lock`, `keys`, `collector` | `removal`, `cleanup`, `prune`, `wipe` |
-//! `global`, `verify`.
+//! Modules, bottom to top: `checksum`, `layout`, `stray` | `pack`, `plan`, `body` | `manifest`, `manifest_reader` |
+//! `meta`, `info`, `ownership`, `reuse` | `crypto`, `unlock` | `repository`, `objects`, `census`, `snapshots`, `writer`, `survey` |
+//! `lease`, `intent`, `guard`, `hold`, `health`, `summary` | `references`, `base`, `commit` | `garbage`, `object_lock`, `keys`, `collector` |
+//! `removal`, `cleanup`, `prune`, `wipe` | `global`, `verify`.
 
 mod base;
 pub mod body;
+mod census;
 pub mod checksum;
 mod cleanup;
 mod collector;
@@ -52,6 +53,7 @@ mod removal;
 pub mod repository;
 pub mod reuse;
 pub mod snapshots;
+mod stray;
 mod summary;
 mod survey;
 mod unlock;
@@ -80,6 +82,7 @@ pub use prune::{PruneItem, PruneReport};
 pub use removal::Removed;
 pub use repository::{ObjectLock, Opened, Repository};
 pub use snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
+pub use stray::Stray;
 pub use summary::{Listed, SnapshotSummary};
 
 /// The version of everything written here but snapshots that need [`SNAPSHOT_VERSION`]. Readers take this and older ones,

@@ -5,18 +5,22 @@
 //!
 //! `__repo_info` is locked with every snapshot. Removers read its lock to learn that the repository uses Object Lock, so a
 //! cluster that attached without the property does not hide locked objects behind delete markers either.
+//! S3 shows no lock to credentials that may not read it, so an ordinary object, the lock probe, records the use of Object Lock
+//! too. Where that exists and locks are hidden, nothing is removed.
 
+use crate::crypto::MAX_KEY_OBJECT_BYTES;
 use crate::garbage::Garbage;
-use crate::info::SnapshotInfo;
+use crate::info::{MAX_REPO_INFO_BYTES, SnapshotInfo};
 use crate::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject, timestamp_text};
 use crate::objects::{concurrently, if_present};
 use crate::repository::{ObjectLock, Repository};
 use crate::unlock::read_keys;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
-use coffer_store::lock::{LockMode, LockState, Retention};
+use coffer_store::lock::{LockMode, LockState, LockSupport, Retention};
 use coffer_store::{PutOptions, Store, from_bytes};
 use futures::FutureExt;
+use std::collections::BTreeSet;
 
 /// Garbage that cannot be deleted yet, each with a description of its lock.
 #[derive(Debug, Default)]
@@ -30,6 +34,13 @@ impl Locked {
     pub(crate) fn len(&self) -> usize {
         self.packs.len() + self.objects.len()
     }
+}
+
+fn weaker_lock(path: &str) -> Error {
+    Error::invalid(format!(
+        "cannot lock '{path}' in compliance mode: it has a governance lock that the service does not change. Remove the \
+         bucket's default retention if it has one, and run the backup again"
+    ))
 }
 
 /// Proves that a location supports Object Lock with these credentials, and leaves nothing behind that is locked.
@@ -76,11 +87,63 @@ impl Repository {
         self.object_lock
     }
 
-    /// A handle that respects locks and deletes object versions if the repository has ever been locked.
+    /// If this handle locks snapshots, records that in the repository for clusters that cannot see locks. Idempotent.
+    pub async fn record_object_lock(&self) -> Result<()> {
+        let path = self.layout.lock_probe();
+        if self.object_lock.is_none() || self.exists(&path).await? {
+            return Ok(());
+        }
+        self.put_small(&path, b"This repository uses S3 Object Lock. Do not delete this object.\n".to_vec()).await
+    }
+
+    /// A handle that respects locks, and deletes object versions if the repository has ever been locked. `Denied` if it uses
+    /// Object Lock and these credentials cannot see locks.
     pub(crate) async fn lock_aware(&self) -> Result<Repository> {
+        let (info, probe) = (self.layout.repo_info(), self.layout.lock_probe());
+        let state = self.lock_state(&info).await?;
+        let lock_support = match state.retention {
+            Some(_) => LockSupport::Visible,
+            None => match self.lock_support_of(&info).await? {
+                Some(support) => support,
+                None => self.lock_support_of(&probe).await?.unwrap_or(LockSupport::Absent),
+            },
+        };
+        let purges = self.purges || state != LockState::default();
+        if lock_support == LockSupport::Hidden && (purges || self.exists(&probe).await?) {
+            return Err(Error::denied(format!(
+                "nothing was removed: '{}' uses S3 Object Lock, and these credentials cannot see its locks. Grant them \
+                 s3:GetObjectRetention and the other permissions for Object Lock",
+                self.layout.root()
+            )));
+        }
         let mut aware = self.clone();
-        aware.purges = self.purges || self.lock_state(&self.layout.repo_info()).await? != LockState::default();
+        (aware.purges, aware.lock_support) = (purges, lock_support);
         Ok(aware)
+    }
+
+    /// `None` if the object does not exist.
+    async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
+        match if_present(self.store.lock_support(path).await) {
+            // A broker of an earlier release cannot tell, so a repository that uses Object Lock must show a lock.
+            Err(error) if error.kind() == ErrorKind::NotSupported => {
+                let is_hidden = !self.purges && self.exists(&self.layout.lock_probe()).await?;
+                Ok(Some(if is_hidden { LockSupport::Hidden } else { LockSupport::Absent }))
+            }
+            support => support.context(|| format!("read the lock of '{path}'")),
+        }
+    }
+
+    /// Set if a lock that Coffer has no record of would have gone unnoticed.
+    pub(crate) fn hidden_locks_warning(&self) -> Option<String> {
+        (self.lock_support == LockSupport::Hidden).then(|| {
+            "The bucket is versioned and these credentials lack s3:GetObjectRetention, so locks were not checked. A locked \
+             object is now hidden by a delete marker"
+                .to_owned()
+        })
+    }
+
+    fn checks_locks(&self) -> bool {
+        self.purges || self.lock_support == LockSupport::Visible
     }
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
@@ -93,7 +156,7 @@ impl Repository {
 
     /// Describes the lock that keeps `path` from being deleted now. `clock` caches the store's time.
     pub(crate) async fn lock_on(&self, path: &str, clock: &mut Option<u64>) -> Result<Option<String>> {
-        if !self.purges {
+        if !self.checks_locks() {
             return Ok(None);
         }
         let state = self.lock_state(path).await?;
@@ -109,7 +172,7 @@ impl Repository {
     /// Describes the lock that keeps a snapshot from being dropped now, if it has one.
     pub async fn snapshot_lock(&self, snapshot: &SnapshotId) -> Result<Option<String>> {
         let aware = self.lock_aware().await?;
-        if !aware.purges {
+        if !aware.checks_locks() {
             return Ok(None);
         }
         let info = self.objects_of(snapshot).await?.into_iter().find(|object| object.kind == ObjectKind::Info);
@@ -126,17 +189,24 @@ impl Repository {
         }
         let retention = Retention { mode, until_ms: (now_ms + period_ms).next_multiple_of(1_000) };
         let lock = |path: String| {
-            async move { self.store.lock(&path, retention).await.context(|| format!("lock '{path}'")) }.boxed()
+            async move {
+                match self.lock_object(&path, retention).await? {
+                    None => Ok(()),
+                    Some(_) => Err(weaker_lock(&path)),
+                }
+            }
+            .boxed()
         };
         match self.store_info().await {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             stored => stored?,
         }
-        lock(self.layout.repo_info()).await?;
+        self.record_object_lock().await?;
+        self.lock_shared(&self.layout.repo_info(), retention).await?;
         if self.is_encrypted() {
             for (path, _) in read_keys(&*self.store, &self.layout).await? {
                 // A passphrase change may remove it meanwhile. That locks the new one like `__repo_info`.
-                if_present(lock(path).await)?;
+                if_present(self.lock_shared(&path, retention).await)?;
             }
         }
         concurrently(packs, |pack| lock(self.layout.pack(&pack))).await?;
@@ -150,6 +220,39 @@ impl Repository {
             }
         }
         Ok(())
+    }
+
+    /// Locks an object. Returns its governance lock if compliance was wanted and the service kept the mode.
+    async fn lock_object(&self, path: &str, wanted: Retention) -> Result<Option<Retention>> {
+        self.store.lock(path, wanted).await.context(|| format!("lock '{path}'"))?;
+        match wanted.mode {
+            LockMode::Compliance => self.governance_lock(path).await,
+            LockMode::Governance => Ok(None),
+        }
+    }
+
+    async fn governance_lock(&self, path: &str) -> Result<Option<Retention>> {
+        Ok(self.lock_state(path).await?.retention.filter(|found| found.mode == LockMode::Governance))
+    }
+
+    /// Locks `__repo_info` or a key object. If its lock is too weak, a new version of it gets the stronger one.
+    async fn lock_shared(&self, path: &str, wanted: Retention) -> Result<()> {
+        let Some(weaker) = self.lock_object(path, wanted).await? else { return Ok(()) };
+        let bytes = self.read_small(path, MAX_REPO_INFO_BYTES.max(MAX_KEY_OBJECT_BYTES)).await?;
+        self.put_small(path, bytes.to_vec()).await?;
+        let wanted = Retention { until_ms: wanted.until_ms.max(weaker.until_ms), ..wanted };
+        self.lock_object(path, wanted).await?.map_or(Ok(()), |_| Err(weaker_lock(path)))
+    }
+
+    /// The packs that a compliance snapshot must not reuse, because they are locked in governance mode.
+    pub(crate) async fn weakly_locked(&self, packs: Vec<PackId>) -> Result<BTreeSet<PackId>> {
+        if self.object_lock.is_none_or(|lock| lock.mode != LockMode::Compliance) {
+            return Ok(BTreeSet::new());
+        }
+        let check = |pack: PackId| {
+            async move { Ok(self.governance_lock(&self.layout.pack(&pack)).await?.map(|_| pack)) }.boxed()
+        };
+        Ok(concurrently(packs, check).await?.into_iter().flatten().collect())
     }
 
     /// Locks an object that was written outside a backup, such as a repaired pack, as long as the newest snapshot.
@@ -166,7 +269,7 @@ impl Repository {
     /// job is over.
     pub(crate) async fn keep_locked(&self, garbage: &mut Garbage, clock: &mut Option<u64>) -> Result<Locked> {
         let mut locked = Locked::default();
-        if !self.purges || garbage.len() == 0 {
+        if !self.checks_locks() || garbage.len() == 0 {
             return Ok(locked);
         }
         let now = Some(self.store_time(clock).await?);

@@ -2,18 +2,19 @@
 
 use crate::layout::{ObjectKind, PackId, PackPrefix};
 use crate::repository::Repository;
+use crate::stray::is_litter;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
-use coffer_store::{ObjectInfo, read_all};
+use coffer_store::{Entry, ObjectInfo, read_all};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Requests in flight per operation.
 pub(crate) const PARALLEL: usize = 16;
-/// Most leases, holds or deletion intents.
-const MAX_SMALL_OBJECTS: usize = 1_000_000;
+/// Most entries of a folder other than that of the packs.
+pub(crate) const MAX_SMALL_OBJECTS: usize = 1_000_000;
 /// One listing of all packs replaces a listing per job while the repository has at most this many packs per wanted job.
 const PACKS_PER_LISTING: usize = 500;
 
@@ -65,18 +66,20 @@ impl Repository {
         Ok(if_present(self.store.stat(path).await).context(|| format!("look for '{path}'"))?.is_some())
     }
 
+    /// Everything below `folder` except litter.
+    pub(crate) async fn small_entries(&self, folder: &str) -> Result<Vec<Entry>> {
+        let mut entries = self.entries_in(folder, true).await?;
+        // A label may look like litter.
+        entries.retain(|entry| {
+            self.layout.parse_hold(entry.path()).is_some() || !is_litter(self.layout.below_root(entry.path()))
+        });
+        Ok(entries)
+    }
+
+    /// The objects among [`Repository::small_entries`].
     pub(crate) async fn list_small(&self, folder: &str) -> Result<Vec<ObjectInfo>> {
-        let mut listing = self.store.list(folder).await.context(|| format!("list '{folder}'"))?;
-        let mut found = Vec::new();
-        while let Some(object) = listing.try_next().await.context(|| format!("list '{folder}'"))? {
-            if found.len() == MAX_SMALL_OBJECTS {
-                return Err(Error::limit(format!(
-                    "'{folder}' has more than {MAX_SMALL_OBJECTS} objects: remove the files that Coffer did not write"
-                )));
-            }
-            found.push(object);
-        }
-        Ok(found)
+        let object = |entry| if let Entry::Object(object) = entry { Some(object) } else { None };
+        Ok(self.small_entries(folder).await?.into_iter().filter_map(object).collect())
     }
 
     pub(crate) async fn all_packs(&self) -> Result<Packs> {
@@ -102,9 +105,10 @@ impl Repository {
 
     /// `None` if there are more than `limit`.
     async fn packs_below(&self, folder: String, limit: usize) -> Result<Option<Packs>> {
-        let mut listing = self.store.list(&folder).await.context(|| format!("list '{folder}'"))?;
+        let mut listing = self.store.entries(&folder, true).await.context(|| format!("list '{folder}'"))?;
         let mut packs = Packs::new();
-        while let Some(object) = listing.try_next().await.context(|| format!("list '{folder}'"))? {
+        while let Some(entry) = listing.try_next().await.context(|| format!("list '{folder}'"))? {
+            let Entry::Object(object) = entry else { continue };
             if packs.len() == limit {
                 return Ok(None);
             }

@@ -167,7 +167,8 @@ impl Repository {
         (collector.salvages, collector.clock) = (false, dry_run.then_some(remover.now_ms));
         let now_ms = self.store_time(&mut collector.clock).await?;
         let packs = self.all_packs().await?;
-        let scan = collector.scan().await?;
+        let mut scan = collector.scan().await?;
+        scan.strays.extend(self.stray_holds(&scan.top).await?);
         let orphans = self.orphans(&collector, &scan).await?;
         let jobs = Jobs::new(&collector, &scan, &packs, &orphans, now_ms);
         let (holds, mut items) = (self.holds().await?, Items::default());

@@ -5,7 +5,7 @@
 
 use crate::FORMAT_VERSION;
 use crate::checksum::Checksum;
-use crate::collector::Collector;
+use crate::collector::{Collector, Scan};
 use crate::garbage::{Garbage, GarbageObject};
 use crate::info::{DropMarker, to_json_within};
 use crate::intent::ABANDONED_MS;
@@ -56,14 +56,20 @@ impl Repository {
         let owned = owned_by(snapshot, &folder, remover.now_ms)?;
         let mut collector = Collector::new(self, remover);
         self.check_unprotected(snapshot, &owned, &mut collector).await?;
+        self.check_no_stray_hold(snapshot).await?;
         let candidates = self.garbage_of(snapshot, &owned).await?;
         let mut garbage = candidates.clone();
         let mut scan = collector.scan().await?;
+        let is_damaged = owned.objects.iter().any(|found| found.damaged && found.object.kind == ObjectKind::Info);
+        if is_damaged {
+            check_not_alias(snapshot, &scan)?;
+        }
         if let Some(objects) = scan.snapshots.get_mut(snapshot) {
             objects.retain(|object, _| !owned.infos().contains(&object));
         }
         collector.mark(&scan, &mut garbage).await?;
-        if let Some((subject, found)) = collector.unreadable.iter().find(|(_, found)| found.covers_all) {
+        // A damaged snapshot goes anyway and leaves its packs, or two of them would block each other.
+        if let Some((subject, found)) = collector.unreadable.iter().find(|(_, found)| found.covers_all && !is_damaged) {
             return Err(found.error.clone())
                 .context(|| format!("nothing was removed, because the references of {subject} cannot be read"));
         }
@@ -83,10 +89,11 @@ impl Repository {
         if locked.len() > 0 {
             warnings.push(format!(
                 "{} objects of snapshot {snapshot} are still locked by S3 Object Lock. PRUNE REPOSITORY lists them, and \
-                 deletes them after their locks expire",
+                 deletes them after their locks expire. A legal hold keeps a whole snapshot only if it is on its info object",
                 locked.len()
             ));
         }
+        warnings.extend(self.hidden_locks_warning());
         Ok((Removed { shared_packs: packs - garbage.packs.len() - locked.packs.len() }, warnings))
     }
 
@@ -97,6 +104,7 @@ impl Repository {
         let repository = self.lock_aware().await?;
         let mut collector = Collector::new(&repository, remover);
         repository.check_unprotected(snapshot, &owned, &mut collector).await?;
+        repository.check_no_stray_hold(snapshot).await?;
         repository.unlink(snapshot, &owned, &mut collector, in_use).await.map(drop)
     }
 
@@ -155,9 +163,22 @@ impl Repository {
     }
 }
 
+/// The folder of an unreadable snapshot may be a link to that of another one, whose objects a drop would delete.
+fn check_not_alias(snapshot: &SnapshotId, scan: &Scan) -> Result<()> {
+    let Some(own) = scan.snapshots.get(snapshot) else { return Ok(()) };
+    let mut others = scan.snapshots.iter().filter(|(other, _)| *other != snapshot);
+    let Some((other, _)) = others.find(|(_, objects)| objects.keys().eq(own.keys())) else { return Ok(()) };
+    Err(Error::invalid(format!(
+        "nothing was removed, because the folder of snapshot {snapshot} is a link to that of {other}, or a copy of it. Move \
+         the link or the copy out of the repository"
+    )))
+}
+
 fn check_not_leased(snapshot: &SnapshotId, jobs: &BTreeSet<PackPrefix>, leases: &[FoundLease]) -> Result<()> {
     for found in leases.iter().filter(|found| found.remaining_ms > 0) {
-        let Ok(lease) = &found.content else { continue };
+        let lease = found.content.as_ref().map_err(Error::clone).context(|| {
+            format!("nothing was removed, because the references of lease '{}' cannot be read", found.path)
+        })?;
         if lease.reads.contains(snapshot) || lease.writes.as_ref().is_some_and(|new| jobs.contains(&new.pack_prefix)) {
             return Err(Error::conflict(format!(
                 "snapshot {snapshot} is in use by {}. Wait for the job or cancel it; if its cluster is gone, its lease \

@@ -17,7 +17,7 @@ use crate::pack::{self, BlobEntry};
 use crate::unlock::{not_encrypted, read_key, read_keys, unlock};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result};
-use coffer_store::lock::LockMode;
+use coffer_store::lock::{LockMode, LockSupport};
 use coffer_store::{ByteStream, PutOptions, Store, from_bytes, read_all};
 use futures::TryStreamExt;
 use std::ops::Range;
@@ -57,6 +57,8 @@ pub struct Repository {
     pub(crate) object_lock: Option<ObjectLock>,
     /// Whether deletes remove object versions and respect locks; see `object_lock`.
     pub(crate) purges: bool,
+    /// Whether objects can be locked although the repository was not; see `object_lock`.
+    pub(crate) lock_support: LockSupport,
 }
 
 /// What a folder holds apart from `__repo_info`.
@@ -141,6 +143,7 @@ impl Repository {
             lists_by_folder: false,
             object_lock: None,
             purges: false,
+            lock_support: LockSupport::Absent,
         })
     }
 
@@ -218,7 +221,7 @@ impl Repository {
         }
         let options = PutOptions { create_new: true, length_hint: None };
         let bytes = to_json_within(&self.info, MAX_REPO_INFO_BYTES, "the description of the repository")?;
-        self.store.put(&self.layout.repo_info(), from_bytes(bytes), options).await.map(drop)
+        self.store.put_metadata(&self.layout.repo_info(), from_bytes(bytes), options).await.map(drop)
     }
 
     /// [`Repository::open`] for a job, which saw it there when it began: one that is not found is `Unavailable`, as its file
@@ -328,7 +331,7 @@ pub(crate) async fn put_key(store: &dyn Store, layout: &Layout, key: &KeyObject)
     let checksum = Checksum::of(&bytes);
     let (path, options) =
         (layout.key(&checksum), PutOptions { create_new: false, length_hint: Some(bytes.len() as u64) });
-    store.put(&path, from_bytes(bytes), options).await.context(|| format!("write '{path}'"))?;
+    store.put_metadata(&path, from_bytes(bytes), options).await.context(|| format!("write '{path}'"))?;
     read_key(store, &path, checksum).await.map(|_| path)
 }
 

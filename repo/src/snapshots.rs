@@ -5,12 +5,12 @@ use crate::checksum::Checksum;
 use crate::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo, parse_json};
 use crate::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label, checksum_in};
 use crate::meta::{MAX_META_BYTES, SnapshotMeta};
-use crate::objects::Stat;
+use crate::objects::{Stat, if_present};
 use crate::repository::Repository;
 use bytes::Bytes;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
-use coffer_store::{Child, read_all};
+use coffer_store::read_all;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
@@ -107,19 +107,7 @@ impl Repository {
 
     /// The labels that have a folder, in order. One listing, which does not walk the packs.
     pub async fn labels(&self) -> Result<Vec<String>> {
-        let root = self.layout.root();
-        let mut entries = self.store.children(root).await.context(|| format!("list '{root}'"))?;
-        let mut labels = Vec::new();
-        while let Some(entry) = entries.try_next().await.context(|| format!("list '{root}'"))? {
-            if let Child::Folder(path) = entry
-                && let Some(label) = self.layout.parse_snapshot_folder(&path)
-            {
-                labels.push(label.to_owned());
-                self.check_count(labels.len())?;
-            }
-        }
-        labels.sort();
-        Ok(labels)
+        Ok(self.top_level().await?.labels)
     }
 
     fn check_count(&self, count: usize) -> Result<()> {
@@ -194,6 +182,20 @@ impl Repository {
         Ok(stored)
     }
 
+    /// Reads an info that a listing showed. `NotFound` only if a new listing agrees that it is gone.
+    pub(crate) async fn read_listed(&self, id: &SnapshotId, info: &SnapshotObject) -> Result<StoredInfo<SnapshotInfo>> {
+        if let Some(stored) = if_present(self.read_stored_info(id, info).await)? {
+            return Ok(stored);
+        }
+        let is_listed = self.objects_of(id).await?.contains(info);
+        let path = self.layout.path_of(id, info);
+        match is_listed {
+            true => if_present(self.read_stored_info(id, info).await)?
+                .ok_or_else(|| Error::invalid(format!("the storage lists '{path}', but does not find it"))),
+            false => Err(Error::not_found(format!("'{path}' was deleted"))),
+        }
+    }
+
     /// The content of an object, checked against the BLAKE3 in its name.
     pub(crate) async fn read_object(
         &self,
@@ -217,21 +219,16 @@ impl Repository {
 
     /// The objects in the folder of a label, except guards.
     pub(crate) async fn folder(&self, label: &str) -> Result<Folder> {
-        let objects = self.listing(label).await?.into_iter().filter(|(object, _)| !object.is_guard());
-        Ok(objects.map(|(object, stat)| (object, stat.bytes)).collect())
+        self.listing(label).await.map(without_guards)
     }
 
     pub(crate) async fn listing(&self, label: &str) -> Result<Vec<(SnapshotObject, Stat)>> {
-        let folder = self.layout.snapshot_folder(label);
-        let mut objects = self.store.list(&folder).await.context(|| format!("list '{folder}'"))?;
-        let mut found = Vec::new();
-        while let Some(object) = objects.try_next().await.context(|| format!("list '{folder}'"))? {
-            if let Some((_, parsed)) = self.layout.parse_snapshot_object(&object.path) {
-                found.push((parsed, Stat::from(&object)));
-            }
-        }
-        Ok(found)
+        Ok(self.label_folder(label).await?.objects)
     }
+}
+
+pub(crate) fn without_guards(listing: Vec<(SnapshotObject, Stat)>) -> Folder {
+    listing.into_iter().filter(|(object, _)| !object.is_guard()).map(|(object, stat)| (object, stat.bytes)).collect()
 }
 
 /// The infos of a label by timestamp; one without any is incomplete.

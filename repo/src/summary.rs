@@ -5,7 +5,8 @@ use crate::info::{Content, ScheduleTag, SnapshotInfo, StoredInfo};
 use crate::layout::{SnapshotId, check_label};
 use crate::objects::unless_transient;
 use crate::repository::Repository;
-use crate::snapshots::{Inspected, SnapshotEntry, entry, infos};
+use crate::snapshots::{Folder, Inspected, SnapshotEntry, entry, infos, without_guards};
+use crate::stray::Stray;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeMap;
@@ -82,8 +83,25 @@ fn summarize(id: SnapshotId, stored: StoredInfo<SnapshotInfo>) -> SnapshotSummar
 impl Repository {
     /// The snapshots with these labels. Beyond a few requests, it takes one listing per label and one read per snapshot.
     pub async fn summaries(&self, labels: Vec<String>) -> Result<Vec<Listed>> {
-        let (mut all, holds) = (self.list_labels(labels).await?, self.holds().await?);
-        let mut health = self.health().await?.snapshots;
+        self.with_holds_and_health(self.list_labels(labels).await?).await
+    }
+
+    /// The snapshots of one label or of all, and what may be a snapshot or a hold but cannot be read.
+    pub async fn overview(&self, label: Option<&str>) -> Result<(Vec<Listed>, Vec<Stray>)> {
+        let census = match label {
+            Some(label) => check_label(label).map(|()| self.census_of(label))?.await?,
+            None => self.full_census().await?,
+        };
+        let repository = self.clone();
+        let read = census
+            .folders
+            .into_iter()
+            .map(move |folder| repository.clone().list_folder(folder.label, without_guards(folder.objects)).boxed());
+        Ok((self.with_holds_and_health(self.gather(read).await?).await?, census.strays))
+    }
+
+    async fn with_holds_and_health(&self, mut all: Vec<Listed>) -> Result<Vec<Listed>> {
+        let (holds, mut health) = (self.holds().await?, self.health().await?.snapshots);
         for listed in &mut all {
             let id = SnapshotId::new(&listed.entry.label, &listed.entry.timestamp)?;
             (listed.held, listed.health) = (holds.contains(&id), health.remove(&id).unwrap_or_default());
@@ -104,8 +122,13 @@ impl Repository {
 
     async fn list_label(self, label: String) -> Result<Vec<Listed>> {
         check_label(&label)?;
+        let folder = self.folder(&label).await?;
+        self.list_folder(label, folder).await
+    }
+
+    async fn list_folder(self, label: String, folder: Folder) -> Result<Vec<Listed>> {
         let mut found = Vec::new();
-        for (timestamp, infos) in infos(self.folder(&label).await?) {
+        for (timestamp, infos) in infos(folder) {
             let id = SnapshotId::new(&label, &timestamp)?;
             let mut listed = Listed {
                 entry: entry(&label, timestamp, &infos),
@@ -115,7 +138,7 @@ impl Repository {
                 health: SnapshotHealth::default(),
             };
             if let [info] = &infos[..] {
-                match unless_transient(self.read_stored_info(&id, info).await)? {
+                match unless_transient(self.read_listed(&id, info).await)? {
                     Ok(stored) => listed.summary = Some(summarize(id, stored)),
                     Err(error) if error.kind() == ErrorKind::NotFound => continue,
                     Err(error) => listed.damage = Some(error),

@@ -33,6 +33,12 @@ impl Repository {
         if let Some(lock) = repository.lock_on(&repository.layout.repo_info(), &mut clock).await? {
             return Err(Error::conflict(format!("'{folder}' was not deleted because it is {lock}")));
         }
+        if let Some(stray) = repository.strays().await?.first() {
+            return Err(Error::conflict(format!(
+                "'{folder}' was not deleted because of '{}': {}",
+                stray.path, stray.problem
+            )));
+        }
         let mut checks = Vec::new();
         let holds = repository.holds().await?;
         for (snapshot, info) in repository.all_infos().await? {
@@ -40,6 +46,11 @@ impl Repository {
                 return Err(Error::conflict(format!(
                     "'{}' was not deleted because its snapshot {snapshot} is on hold. Release it with ALTER SNAPSHOT first",
                     repository.layout.root()
+                )));
+            }
+            if let Some(lock) = repository.lock_on(&repository.layout.path_of(&snapshot, &info), &mut clock).await? {
+                return Err(Error::conflict(format!(
+                    "'{folder}' was not deleted because its snapshot {snapshot} is {lock}"
                 )));
             }
             let (repository, name) = (repository.clone(), local_name.to_owned());

@@ -157,7 +157,10 @@ impl Repository {
         if self.raw.may_be_mount_point() {
             self.check_there().await.context(|| format!("write '{path}'"))?;
         }
-        let put = self.store.put(path, body, options).await;
+        let put = match self.layout.parse_pack(path) {
+            Some(_) => self.store.put(path, body, options).await,
+            None => self.store.put_metadata(path, body, options).await,
+        };
         if put.as_ref().is_err_and(|error| !error.kind().is_transient())
             && let Err(away) = self.check_there().await
             && away.kind().is_transient()

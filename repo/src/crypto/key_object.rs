@@ -11,6 +11,7 @@ use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
+use zeroize::{Zeroize, Zeroizing};
 
 /// Largest key object.
 pub const MAX_KEY_OBJECT_BYTES: u64 = 4 << 10;
@@ -75,10 +76,12 @@ impl KeyObject {
     /// Wraps `master` under a fresh salt. The wrapping key is used once, so the nonce can be zero.
     pub(crate) async fn wrap(master: &MasterKey, passphrase: &Passphrase) -> Result<KeyObject> {
         let salt = random::<SALT_BYTES>()?;
-        let mut wrapped = master.reveal().to_vec();
-        stretch(passphrase, salt, DEFAULT_COST)
+        passphrase.check()?;
+        let mut wrapped = Zeroizing::new(Vec::with_capacity(WRAPPED_BYTES));
+        wrapped.extend_from_slice(master.reveal());
+        stretch(&passphrase.bytes, salt, DEFAULT_COST)
             .await?
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::empty(), &mut wrapped)
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::empty(), &mut *wrapped)
             .map_err(|_| Error::bug("AES-256-GCM refused to wrap the master key"))?;
         let key = KeyObject {
             format: ENCRYPTED_VERSION,
@@ -94,12 +97,19 @@ impl KeyObject {
 
     /// `None` if the passphrase is wrong.
     pub(crate) async fn unwrap_with(&self, passphrase: &Passphrase) -> Result<Option<MasterKey>> {
-        let (Some(salt), Some(mut wrapped)) = (parse_hex(&self.salt), parse_hex::<WRAPPED_BYTES>(&self.wrapped)) else {
+        let (Some(salt), Some(wrapped)) = (parse_hex(&self.salt), parse_hex::<WRAPPED_BYTES>(&self.wrapped)) else {
             return Err(Error::bug("a key object was used without being parsed"));
         };
-        let key = stretch(passphrase, salt, self.cost).await?;
-        let opened = key.open_in_place(Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::empty(), &mut wrapped);
-        opened.ok().map(|bytes| MasterKey::from_bytes(bytes)).transpose()
+        passphrase.check()?;
+        for spelling in passphrase.spellings() {
+            let (key, mut opened) = (stretch(spelling, salt, self.cost).await?, Zeroizing::new(wrapped));
+            if let Ok(bytes) =
+                key.open_in_place(Nonce::assume_unique_for_key([0; NONCE_LEN]), Aad::empty(), &mut opened[..])
+            {
+                return MasterKey::from_bytes(bytes).map(Some);
+            }
+        }
+        Ok(None)
     }
 
     /// The fingerprint of the master key that it claims to hold.
@@ -119,16 +129,17 @@ impl KeyObject {
     }
 }
 
-async fn stretch(passphrase: &Passphrase, salt: [u8; SALT_BYTES], cost: Cost) -> Result<LessSafeKey> {
-    passphrase.check()?;
-    let (secret, turn) = (passphrase.0.clone(), ARGON2.acquire().await);
+async fn stretch(passphrase: &[u8], salt: [u8; SALT_BYTES], cost: Cost) -> Result<LessSafeKey> {
+    let (secret, turn) = (Zeroizing::new(passphrase.to_vec()), ARGON2.acquire().await);
     let run = move || {
         let _turn = turn;
         let params = Params::new(cost.memory_kib, cost.passes, cost.lanes, Some(KEY_BYTES))?;
-        let (mut memory, mut key) = (vec![Block::default(); params.block_count()], [0; KEY_BYTES]);
+        let (mut memory, mut key) = (vec![Block::default(); params.block_count()], Zeroizing::new([0; KEY_BYTES]));
         let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-        argon2.hash_password_into_with_memory(&secret, &salt, &mut key, memory.as_mut_slice()).map(|()| key)
+        let hashed = argon2.hash_password_into_with_memory(&secret, &salt, &mut key[..], memory.as_mut_slice());
+        memory.iter_mut().for_each(Zeroize::zeroize);
+        hashed.map(|()| cipher(&key))
     };
     let key = tokio::task::spawn_blocking(run).await.map_err(|error| Error::bug(format!("Argon2id: {error}")))?;
-    cipher(&key.map_err(|error| Error::bug(format!("Argon2id: {error}")))?)
+    key.map_err(|error| Error::bug(format!("Argon2id: {error}")))?
 }

@@ -8,12 +8,13 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::fmt;
+use zeroize::Zeroizing;
 
 pub(super) const KEY_BYTES: usize = 32;
 
-/// 32 random bytes, drawn when the repository is created. It never changes.
+/// 32 random bytes, drawn when the repository is created. It never changes. Each copy is wiped when it is dropped.
 #[derive(Clone)]
-pub struct MasterKey([u8; KEY_BYTES]);
+pub struct MasterKey(Box<Zeroizing<[u8; KEY_BYTES]>>);
 
 impl fmt::Debug for MasterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -22,29 +23,34 @@ impl fmt::Debug for MasterKey {
 }
 
 impl MasterKey {
+    /// The key is boxed so that moving it leaves no copies behind.
+    fn new(bytes: [u8; KEY_BYTES]) -> MasterKey {
+        MasterKey(Box::new(Zeroizing::new(bytes)))
+    }
+
     pub(crate) fn generate() -> Result<MasterKey> {
-        random().map(MasterKey)
+        random().map(MasterKey::new)
     }
 
     /// From [`MasterKey::reveal`].
     pub fn from_bytes(bytes: &[u8]) -> Result<MasterKey> {
         let wrong = |_| Error::invalid(format!("a master key has {KEY_BYTES} bytes, not {}", bytes.len()));
-        bytes.try_into().map(MasterKey).map_err(wrong)
+        bytes.try_into().map(MasterKey::new).map_err(wrong)
     }
 
     /// From [`MasterKey::reveal_hex`].
     pub fn from_hex(text: &str) -> Result<MasterKey> {
-        parse_hex(text).map(MasterKey).ok_or_else(|| Error::invalid("a master key is 64 lower-case hex digits"))
+        parse_hex(text).map(MasterKey::new).ok_or_else(|| Error::invalid("a master key is 64 lower-case hex digits"))
     }
 
     /// The secret itself. It must never be logged or sent to a broker.
     pub fn reveal(&self) -> &[u8] {
-        &self.0
+        &self.0[..]
     }
 
     /// The same as text.
     pub fn reveal_hex(&self) -> String {
-        hex(&self.0)
+        hex(self.reveal())
     }
 
     /// A public fingerprint, which tells a wrong key from damaged data.
@@ -54,18 +60,18 @@ impl MasterKey {
 
     /// The key of one write of one object. `path` is relative to the repository's folder.
     pub(super) fn object_key(&self, salt: &[u8], path: &str) -> Result<LessSafeKey> {
-        cipher(&self.derive(salt, &[b"coffer object ", path.as_bytes()])?)
+        cipher(&*self.derive(salt, &[b"coffer object ", path.as_bytes()])?)
     }
 
     /// The key that authenticates key objects.
     pub(super) fn mac_key(&self) -> Result<hmac::Key> {
-        Ok(hmac::Key::new(hmac::HMAC_SHA256, &self.derive(&[], &[b"coffer key object"])?))
+        Ok(hmac::Key::new(hmac::HMAC_SHA256, &self.derive(&[], &[b"coffer key object"])?[..]))
     }
 
-    fn derive(&self, salt: &[u8], info: &[&[u8]]) -> Result<[u8; KEY_BYTES]> {
-        let mut key = [0; KEY_BYTES];
-        let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
-        let filled = secret.expand(info, HKDF_SHA256).and_then(|output| output.fill(&mut key));
+    fn derive(&self, salt: &[u8], info: &[&[u8]]) -> Result<Zeroizing<[u8; KEY_BYTES]>> {
+        let mut key = Zeroizing::new([0; KEY_BYTES]);
+        let secret = Salt::new(HKDF_SHA256, salt).extract(self.reveal());
+        let filled = secret.expand(info, HKDF_SHA256).and_then(|output| output.fill(&mut key[..]));
         filled.map(|()| key).map_err(|_| Error::bug("HKDF refused to derive a key"))
     }
 }

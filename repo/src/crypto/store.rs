@@ -6,8 +6,8 @@ use super::reading::{Object, decrypt};
 use crate::layout::Layout;
 use async_trait::async_trait;
 use coffer_stdx::{Error, Result};
-use coffer_store::lock::{LockState, Retention};
-use coffer_store::{ByteStream, Child, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store};
+use coffer_store::lock::{LockState, LockSupport, Retention};
+use coffer_store::{ByteStream, Child, ChildStream, Entry, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::ops::Range;
 use std::sync::Arc;
@@ -24,6 +24,13 @@ impl Encrypted {
     pub(crate) fn new(inner: Arc<dyn Store>, layout: Layout, master: MasterKey) -> Encrypted {
         Encrypted { inner, layout, master }
     }
+
+    /// A put as the inner store gets it.
+    fn stored(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<(ByteStream, PutOptions)> {
+        let Some(bound_path) = self.layout.encrypted_path(path) else { return Ok((body, options)) };
+        let body = encrypt(&self.master, bound_path, body, options.length_hint)?;
+        Ok((body, PutOptions { length_hint: options.length_hint.map(stored_size), ..options }))
+    }
 }
 
 fn as_plain(layout: &Layout, object: ObjectInfo) -> ObjectInfo {
@@ -36,12 +43,13 @@ fn as_plain(layout: &Layout, object: ObjectInfo) -> ObjectInfo {
 #[async_trait]
 impl Store for Encrypted {
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
-        let Some(bound_path) = self.layout.encrypted_path(path) else {
-            return self.inner.put(path, body, options).await;
-        };
-        let body = encrypt(&self.master, bound_path, body, options.length_hint)?;
-        let options = PutOptions { length_hint: options.length_hint.map(stored_size), ..options };
+        let (body, options) = self.stored(path, body, options)?;
         Ok(as_plain(&self.layout, self.inner.put(path, body, options).await?))
+    }
+
+    async fn put_metadata(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo> {
+        let (body, options) = self.stored(path, body, options)?;
+        Ok(as_plain(&self.layout, self.inner.put_metadata(path, body, options).await?))
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream> {
@@ -73,6 +81,15 @@ impl Store for Encrypted {
         Ok(self.inner.children(prefix).await?.map_ok(plain).boxed())
     }
 
+    async fn entries(&self, prefix: &str, recursive: bool) -> Result<EntryStream> {
+        let layout = self.layout.clone();
+        let plain = move |entry: Entry| match entry {
+            Entry::Object(object) => Entry::Object(as_plain(&layout, object)),
+            other => other,
+        };
+        Ok(self.inner.entries(prefix, recursive).await?.map_ok(plain).boxed())
+    }
+
     async fn delete(&self, path: &str, recursive: bool) -> Result<()> {
         self.inner.delete(path, recursive).await
     }
@@ -87,6 +104,10 @@ impl Store for Encrypted {
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         self.inner.lock_state(path).await
+    }
+
+    async fn lock_support(&self, path: &str) -> Result<LockSupport> {
+        self.inner.lock_support(path).await
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {

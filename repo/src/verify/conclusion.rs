@@ -72,11 +72,18 @@ impl Repository {
             // A permanent error shows again in the write below.
             unless_transient(self.write_health(&mut health).await)?.ok();
         }
-        let impact = self.impact(&health.packs, &confirmed).await?;
+        let mut impact = self.impact(&health.packs, &confirmed).await?;
+        let top = self.top_level().await?;
+        if !self.strays_among(&top.foreign).await?.is_empty() {
+            // A stray may be a snapshot with known damage, which must still be known when it is readable again.
+            let is_unlisted =
+                |id: &&SnapshotId| top.labels.binary_search_by(|label| label.as_str().cmp(id.label())).is_err();
+            impact.unreadable.extend(health.snapshots.keys().filter(is_unlisted).cloned());
+        }
         if impact.unreadable.is_empty() {
             health.packs.retain(|pack, _| impact.referenced.contains(pack));
         }
-        update(&mut health, inventory, &impact, &self.labels().await?, stamp);
+        update(&mut health, inventory, &impact, &top.labels, stamp);
         self.check_there().await?;
 
         let (mut findings, mut warnings) = (inventory.findings.clone(), Vec::new());
@@ -157,6 +164,8 @@ fn update(health: &mut Health, inventory: &Inventory, impact: &Impact, labels: &
     let in_scope: BTreeSet<&str> = inventory.snapshots.keys().map(SnapshotId::label).collect();
     health.snapshots.retain(|id, _| match in_scope.contains(id.label()) {
         true => inventory.snapshots.contains_key(id),
-        false => labels.binary_search_by(|label| label.as_str().cmp(id.label())).is_ok(),
+        false => {
+            impact.unreadable.contains(id) || labels.binary_search_by(|label| label.as_str().cmp(id.label())).is_ok()
+        }
     });
 }

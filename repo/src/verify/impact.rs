@@ -36,7 +36,7 @@ impl Repository {
         if jobs.is_empty() {
             return Ok(Vec::new());
         }
-        let mut heads = self.heads(&Scope::Repository).await?;
+        let (mut heads, _) = self.heads(&Scope::Repository).await?;
         heads.retain(|head| head.may_use(&jobs));
         Ok(heads)
     }

@@ -8,6 +8,7 @@ use crate::checksum::Checksum;
 use crate::layout::{PackId, SnapshotId};
 use crate::pack::{BlobEntry, FOOTER_BYTES};
 use crate::repository::Repository;
+use crate::stray::Stray;
 use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,14 +104,14 @@ impl Repository {
     /// Checks the metadata in the request's scope, and lists the selected packs from position `from` on.
     pub async fn inventory(&self, request: &Request, from: u64) -> Result<Inventory> {
         let (first, last) = request.selection.bounds();
-        let mut heads = self.heads(&request.scope).await?;
+        let (mut heads, strays) = self.heads(&request.scope).await?;
         self.check_metas(&mut heads).await?;
         let mut window = Window::new(first.max(from), last);
         let referenced = self.references(&mut heads, request.selection, &mut window).await?;
         let stored = self.packs_of(&referenced.keys().map(PackId::prefix).collect()).await?;
         let size = |pack: &PackId| stored.get(pack).map_or(0, |stat| stat.bytes);
 
-        let mut inventory = self.describe(&heads, &request.scope).await?;
+        let mut inventory = self.describe(&heads, strays, &request.scope).await?;
         let known = self.health().await?.packs;
         inventory.referenced_packs = referenced.len() as u64;
         let is_short = |pack, found: &Referenced| size(pack) <= found.end.saturating_add(FOOTER_BYTES);
@@ -165,7 +166,7 @@ impl Repository {
     }
 
     /// An inventory with the snapshots and the findings about metadata.
-    async fn describe(&self, heads: &[Head], scope: &Scope) -> Result<Inventory> {
+    async fn describe(&self, heads: &[Head], strays: Vec<Stray>, scope: &Scope) -> Result<Inventory> {
         let mut inventory = Inventory { is_narrow: matches!(scope, Scope::Label { .. }), ..Inventory::default() };
         for head in heads {
             if !head.damage.is_empty() {
@@ -180,6 +181,9 @@ impl Repository {
             inventory.newest_ms = inventory.newest_ms.max(head.committed_ms);
         }
         let finding = |object, problem| Finding { object, problem, ..Finding::default() };
+        let has_strays = !strays.is_empty();
+        let of_stray = |stray: Stray| Finding { snapshots: [stray.name].into(), ..finding(stray.path, stray.problem) };
+        inventory.findings.extend(strays.into_iter().map(of_stray));
         for (path, error) in self.check_keys().await? {
             // No snapshot could be opened with the passphrase.
             let found = finding(path, error.message().to_owned());
@@ -194,10 +198,12 @@ impl Repository {
         // An unmounted file system lists as empty.
         self.check_there().await?;
         match scope {
-            Scope::Label { label, .. } if inventory.snapshots.is_empty() => Err(Error::not_found(format!(
-                "snapshot '{label}' does not exist in repository '{}', or is not complete: see SHOW SNAPSHOT",
-                self.info().name
-            ))),
+            Scope::Label { label, .. } if inventory.snapshots.is_empty() && !has_strays => {
+                Err(Error::not_found(format!(
+                    "snapshot '{label}' does not exist in repository '{}', or is not complete: see SHOW SNAPSHOT",
+                    self.info().name
+                )))
+            }
             _ => Ok(inventory),
         }
     }

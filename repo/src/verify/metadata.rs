@@ -2,13 +2,15 @@
 
 use super::report::{Finding, MISSING, damage_of};
 use super::request::Scope;
+use crate::census::LabelFolder;
 use crate::checksum::Checksum;
 use crate::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo};
-use crate::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
+use crate::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, check_label, checksum_in};
 use crate::lease::Remover;
 use crate::objects::{Stat, concurrently};
 use crate::pack::BlobEntry;
 use crate::repository::Repository;
+use crate::stray::Stray;
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -75,21 +77,19 @@ pub(super) fn partition_names(info: &SnapshotInfo) -> BTreeMap<u64, String> {
 }
 
 impl Repository {
-    /// The snapshots in `scope`. Those that are still being written or are already dropped are left out.
-    pub(super) async fn heads(&self, scope: &Scope) -> Result<Vec<Head>> {
-        let labels = match scope {
-            Scope::Repository => self.labels().await?,
-            Scope::Label { label, .. } => vec![crate::layout::check_label(label).map(|()| label.clone())?],
-            Scope::Schedule { label_prefix, .. } => {
-                self.labels().await?.into_iter().filter(|label| label.starts_with(label_prefix)).collect()
-            }
+    /// The snapshots and strays in `scope`. Snapshots that are still being written or are already dropped are left out.
+    pub(super) async fn heads(&self, scope: &Scope) -> Result<(Vec<Head>, Vec<Stray>)> {
+        let census = match scope {
+            Scope::Repository => self.full_census().await?,
+            Scope::Label { label, .. } => check_label(label).map(|()| self.census_of(label))?.await?,
+            Scope::Schedule { label_prefix, .. } => self.census(&self.top_level().await?, label_prefix).await?,
         };
-        let heads = concurrently(labels, |label| self.heads_of(label, scope).boxed()).await?;
-        Ok(heads.into_iter().flatten().collect())
+        let heads = concurrently(census.folders, |folder| self.heads_of(folder, scope).boxed()).await?;
+        Ok((heads.into_iter().flatten().collect(), census.strays))
     }
 
-    async fn heads_of(&self, label: String, scope: &Scope) -> Result<Vec<Head>> {
-        let (listing, mut heads) = (self.listing(&label).await?, Vec::new());
+    async fn heads_of(&self, folder: LabelFolder, scope: &Scope) -> Result<Vec<Head>> {
+        let (label, listing, mut heads) = (folder.label, folder.objects, Vec::new());
         for (object, stat) in &listing {
             if matches!(scope, Scope::Label { timestamp: Some(wanted), .. } if *wanted != object.timestamp) {
                 continue;
@@ -211,7 +211,7 @@ impl Repository {
     /// Whether the snapshot was dropped since it was listed. A drop deletes the info before anything else.
     pub(super) async fn was_dropped(&self, head: &Head) -> Result<bool> {
         let Some(info) = &head.info else { return Ok(false) };
-        Ok(!self.exists(&self.layout.path_of(&head.id, info)).await?)
+        Ok(!self.objects_of(&head.id).await?.contains(info))
     }
 
     /// Describes the damage that was found in a head.

@@ -14,6 +14,7 @@ use crate::pack::{self, BlobEntry, FOOTER_BYTES, HEADER_BYTES, MAX_BLOBS};
 use crate::repository::Repository;
 use bytes::BytesMut;
 use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::hdfs::is_missing_block;
 use coffer_store::{ByteStream, PutOptions};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::HashMap;
@@ -49,10 +50,14 @@ impl Repository {
         let old_bytes = if_present(self.store.stat(&path).await)?.map(|found| found.bytes);
         let old = PackContents { bytes: old_bytes.unwrap_or(0), ..pack.clone() };
         let mut spool = tokio::fs::File::from_std(spool);
-        let end = if old_bytes.is_some() { self.salvage(&path, &old, &mut spool).await? } else { old.end() };
+        let mut salvage =
+            Salvage { repository: self, path: &path, spool: &mut spool, gaps: Vec::new(), may_return: false };
+        let end = if old_bytes.is_some() { salvage.copy(&old, damage).await? } else { old.end() };
+        let must_be_whole = salvage.may_return;
         let segments = segments(&old, end)?;
         let (spool, damage) = (spool.into_std().await, damage.clone());
-        let assembled = tokio::task::spawn_blocking(move || assemble(spool, &segments, &patches, &damage)).await;
+        let assembled =
+            tokio::task::spawn_blocking(move || assemble(spool, &segments, &patches, &damage, must_be_whole)).await;
         let Some((spool, bytes)) = assembled.map_err(|error| Error::bug(format!("repair '{path}': {error}")))?? else {
             return Ok(false);
         };
@@ -63,40 +68,66 @@ impl Repository {
         self.lock_like_newest(&path).await?;
         Ok(true)
     }
+}
 
-    /// Copies every readable byte of the old pack's blobs, including those that no readable manifest names. Returns their end.
-    async fn salvage(&self, path: &str, pack: &PackContents, spool: &mut tokio::fs::File) -> Result<u64> {
-        let tail = self.slice(path, pack.bytes.saturating_sub(FOOTER_BYTES)..pack.bytes).await;
-        let footer = damage_of(tail.and_then(|tail| footer_in(&tail, pack, path)))?;
+/// Copies what is readable of an old pack to the spool.
+struct Salvage<'a> {
+    repository: &'a Repository,
+    path: &'a str,
+    spool: &'a mut tokio::fs::File,
+    /// The ranges that were skipped.
+    gaps: Vec<Range<u64>>,
+    /// Whether some of them are in an HDFS block that a DataNode may bring back.
+    may_return: bool,
+}
+
+impl Salvage<'_> {
+    /// Copies the pack's blobs, including those that no readable manifest names. Returns their end.
+    async fn copy(&mut self, pack: &PackContents, damage: &PackDamage) -> Result<u64> {
+        let tail = self.repository.slice(self.path, pack.bytes.saturating_sub(FOOTER_BYTES)..pack.bytes).await;
+        let footer = damage_of(tail.and_then(|tail| footer_in(&tail, pack, self.path)))?;
         // Without a valid footer any byte may belong to a blob, and a truncated encrypted pack does not even have a size.
-        let (end, limit) = match footer {
+        let (mut end, limit) = match footer {
             Ok(footer) => (footer.trailer_offset, footer.trailer_offset),
             Err(_) => (pack.bytes.max(pack.end()), u64::MAX),
         };
         let mut start = HEADER_BYTES;
         loop {
-            let (reached, is_corrupt) = self.copy_readable(path, start..limit, spool).await?;
+            let (reached, is_corrupt) = self.copy_readable(start..limit).await?;
             // A damaged chunk of an encrypted pack ends the stream, but the next chunk is independent of it.
             start = (reached / CHUNK_PLAIN_BYTES + 1) * CHUNK_PLAIN_BYTES;
+            self.gaps.extend(is_corrupt.then_some(reached..start));
             if !is_corrupt || start >= end {
-                spool.flush().await?;
-                return Ok(end.max(reached));
+                end = end.max(reached);
+                break;
             }
         }
+        // HDFS withholds a whole packet for one bad byte, but delivers the intact blobs in it when they are read alone.
+        for blob in pack.blobs.iter().filter(|blob| !damage.loses(blob)) {
+            let range = blob.offset..blob.offset.saturating_add(blob.length);
+            if self.gaps.iter().any(|gap| gap.start < range.end && range.start < gap.end) {
+                self.copy_readable(range).await?;
+            }
+        }
+        self.spool.flush().await?;
+        Ok(end)
     }
 
     /// Returns the offset that the copy reached, and whether corruption stopped it.
-    async fn copy_readable(&self, path: &str, range: Range<u64>, spool: &mut tokio::fs::File) -> Result<(u64, bool)> {
-        let mut position = spool.seek(SeekFrom::Start(range.start)).await?;
-        let mut body = stream::once(self.store.get(path, Some(range))).try_flatten();
+    async fn copy_readable(&mut self, range: Range<u64>) -> Result<(u64, bool)> {
+        let mut position = self.spool.seek(SeekFrom::Start(range.start)).await?;
+        let mut body = stream::once(self.repository.store.get(self.path, Some(range))).try_flatten();
         loop {
             match body.try_next().await {
                 Ok(Some(chunk)) => {
-                    spool.write_all(&chunk).await?;
+                    self.spool.write_all(&chunk).await?;
                     position += chunk.len() as u64;
                 }
                 Ok(None) => return Ok((position, false)),
-                Err(error) if error.kind() == ErrorKind::Corrupt => return Ok((position, true)),
+                Err(error) if error.kind() == ErrorKind::Corrupt => {
+                    self.may_return |= is_missing_block(&error);
+                    return Ok((position, true));
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -124,6 +155,7 @@ fn assemble(
     segments: &[Segment],
     patches: &[(BlobEntry, Vec<PathBuf>)],
     damage: &PackDamage,
+    must_be_whole: bool,
 ) -> Result<Option<(File, u64)>> {
     let end = segments.last().map_or(HEADER_BYTES, |last| last.range.end);
     spool.set_len(end)?;
@@ -140,6 +172,12 @@ fn assemble(
         let length = range.end - range.start;
         let checksum = hash((&spool).take(length))?;
         match blob {
+            Some(blob) if must_be_whole && checksum != blob.checksum => {
+                return Err(Error::conflict(
+                    "this backend lacks some files of the pack, and rewriting it would discard an HDFS block that may come back. \
+                     If the block is lost for good, delete the pack and run REPAIR SNAPSHOT again",
+                ));
+            }
             Some(blob) if damage.loses(blob) => improved |= checksum == blob.checksum,
             Some(blob) if checksum != blob.checksum => {
                 return Err(Error::conflict("the pack changed during the repair; run REPAIR SNAPSHOT again"));
