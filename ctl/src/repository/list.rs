@@ -4,7 +4,7 @@ use super::outcome::{Outcome, Verdict, size};
 use crate::screen;
 use crate::tour::progress;
 use coffer_repo::layout::timestamp_text;
-use coffer_repo::{Content, Listed, Repository, SnapshotStatus, SnapshotSummary};
+use coffer_repo::{Content, Listed, Repository, SnapshotStatus, SnapshotSummary, Stray};
 use coffer_stdx::Result;
 use indicatif::ProgressFinish;
 use serde::Serialize;
@@ -13,7 +13,7 @@ use serde_json::json;
 const HEADER: [&str; 9] = ["snapshot", "timestamp", "status", "database", "type", "size", "new", "held", "verified"];
 
 /// A snapshot as `list` and `show` describe it. What the info tells is `None` if there is no readable one.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub(super) struct Row {
     snapshot: String,
     timestamp: String,
@@ -56,6 +56,16 @@ impl Row {
         }
     }
 
+    fn of_stray(stray: &Stray) -> Row {
+        Row {
+            snapshot: stray.name.clone(),
+            timestamp: stray.timestamp().unwrap_or_default().to_owned(),
+            status: "damaged",
+            damage: Some(format!("cannot read '{}': {}", stray.path, stray.problem)),
+            ..Row::default()
+        }
+    }
+
     fn cells(&self) -> Vec<String> {
         vec![
             self.snapshot.clone(),
@@ -89,7 +99,8 @@ pub(super) fn text(rows: &[Row]) -> String {
 
 pub(super) async fn run(repository: &Repository) -> Result<Outcome> {
     let _bar = progress::of_unknown("reading snapshots").with_finish(ProgressFinish::AndClear);
-    let mut rows: Vec<Row> = repository.summaries(repository.labels().await?).await?.iter().map(Row::new).collect();
+    let (listed, strays) = repository.overview(None).await?;
+    let mut rows: Vec<Row> = listed.iter().map(Row::new).chain(strays.iter().map(Row::of_stray)).collect();
     // Timestamps have whole seconds.
     rows.sort_by(|a, b| (&a.timestamp, a.backup_time_ms).cmp(&(&b.timestamp, b.backup_time_ms)));
     let (name, encrypted) = (&repository.info().name, repository.is_encrypted());

@@ -2,7 +2,9 @@
 
 use super::properties;
 use crate::cli::LocationArgs;
+use crate::screen;
 use coffer_proto::v1::StorageSpec;
+use coffer_repo::places::misplaced;
 use coffer_repo::{Credential, Repository, repositories_at};
 use coffer_stdx::{Error, Result};
 use coffer_store::LocalAccess;
@@ -21,7 +23,17 @@ pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
     // The servers' `local_roots` confine SQL users. Here the file permissions of the caller apply.
     let access = LocalAccess { roots: vec![PathBuf::from("/")], conf_dir: args.hadoop_conf_dir.clone() };
     let store = coffer_store::open_aside(&spec, &access).await?;
-    let name = choose(repositories_at(&*store).await?, args.repository.as_deref())?;
+    let names = repositories_at(&*store).await?;
+    match misplaced(&*store, &args.location).await? {
+        Some(problem) if names.is_empty() => {
+            return Err(Error::invalid(format!("there is no repository at the location: {problem}")));
+        }
+        Some(problem) => {
+            screen::complain(&format!("cofferctl: warning: this repository lies inside another; {problem}"))
+        }
+        None => {}
+    }
+    let name = choose(names, args.repository.as_deref())?;
     let repository = Repository::open_with(store, &name, &credential).await?;
     Ok(repository.listing_by_folder(args.location.starts_with("hdfs:")))
 }

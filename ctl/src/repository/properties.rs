@@ -40,7 +40,9 @@ fn read(path: &Path) -> Result<String> {
 }
 
 fn parse_file(text: &str, path: &Path) -> Result<Vec<(String, String)>> {
-    let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
+    let lines = (1..)
+        .zip(text.trim_start_matches('\u{feff}').lines())
+        .filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
     let malformed = |number: u32| Error::invalid(format!("{}, line {number}: write it as KEY=VALUE", path.display()));
     lines.map(|(number, line)| pair(line).ok_or_else(|| malformed(number))).collect()
 }
@@ -57,7 +59,7 @@ mod tests {
 
     #[test]
     fn a_file_has_comments_and_verbatim_values() {
-        let found = parse_file("# S3\n\na=1\r\nb = x=y #z \n", Path::new("f")).unwrap();
+        let found = parse_file("\u{feff}# S3\n\na=1\r\nb = x=y #z \n", Path::new("f")).unwrap();
         assert_eq!(found, [("a".to_owned(), "1".to_owned()), ("b".to_owned(), " x=y #z ".to_owned())]);
     }
 

@@ -6,11 +6,14 @@ use coffer_stdx::{Error, ErrorKind, Result};
 
 /// The committed snapshots with this label and timestamp; at least one. Their infos may be damaged.
 pub(super) async fn matching(repository: &Repository, label: &str, timestamp: Option<&str>) -> Result<Vec<Listed>> {
-    let mut found = repository.summaries(vec![label.to_owned()]).await?;
+    let (mut found, strays) = repository.overview(Some(label)).await?;
     found.retain(|Listed { entry, .. }| {
         entry.status != SnapshotStatus::Incomplete && timestamp.is_none_or(|wanted| wanted == entry.timestamp)
     });
     if found.is_empty() {
+        if let Some(stray) = strays.first() {
+            return Err(Error::corrupt(format!("cannot read '{}': {}", stray.path, stray.problem)));
+        }
         let (name, of) = (&repository.info().name, timestamp.map(|time| format!(" of {time}")).unwrap_or_default());
         return Err(Error::invalid(format!(
             "repository '{name}' has no snapshot '{label}'{of}, or it is incomplete; see `cofferctl repository list`"

@@ -91,6 +91,11 @@ impl Jobs {
         self.lease_attempts.wait(job).await;
     }
 
+    /// [`remover`], which also knows the leases that this frontend failed to release.
+    pub fn remover(&self, state: &coffer_fe_meta::state::State, now_ms: u64) -> coffer_repo::Remover {
+        self.lease_attempts.remover(state, now_ms)
+    }
+
     /// How a job gets on; `None` when it does not run here.
     pub fn progress(&self, job: JobId) -> Option<JobProgress> {
         self.board.job(job)

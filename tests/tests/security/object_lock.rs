@@ -64,6 +64,31 @@ impl Bucket {
         Ok(locks)
     }
 
+    /// Lets the server's second user write to the bucket without any permission for Object Lock, and returns `statement` with
+    /// that user's keys.
+    async fn as_plain_writer(&self, statement: &str) -> anyhow::Result<String> {
+        let policy = serde_json::json!({"Version": "2012-10-17", "Statement": [{
+            "Effect": "Allow",
+            "Principal": {"AWS": ["arn:aws:iam:::user/stranger"]},
+            "Action": ["s3:GetObject", "s3:ListBucket", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"],
+            "Resource": [format!("arn:aws:s3:::{}", self.name), format!("arn:aws:s3:::{}/*", self.name)],
+        }]});
+        let arguments =
+            ["--fail", "-X", "PUT", "-H", "Content-Type: application/json", "--data-binary", &policy.to_string()];
+        self.curl("?policy=", &arguments).await?;
+        let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_STRANGER_{name}"));
+        Ok(statement.replace(&self.s3.key, &variable("KEY")?).replace(&self.s3.secret, &variable("SECRET")?))
+    }
+
+    async fn key_with(&self, part: &str) -> anyhow::Result<String> {
+        self.versions()
+            .await?
+            .0
+            .into_iter()
+            .find(|key| key.contains(part))
+            .with_context(|| format!("no key with {part}"))
+    }
+
     async fn legal_hold(&self, key: &str, status: &str) -> Outcome {
         let body = format!("<LegalHold><Status>{status}</Status></LegalHold>");
         let arguments = ["--fail", "-X", "PUT", "-H", "Content-Type: application/xml", "--data-binary", &body];
@@ -234,4 +259,72 @@ async fn prune_frees_versions_without_a_broker() -> Outcome {
 async fn prune_frees_versions_through_a_broker() -> Outcome {
     let Some(bucket) = Bucket::of("prune_frees_versions_through_a_broker") else { return Ok(()) };
     space_is_freed_after_the_lock(&bucket, "BROKER local_broker").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_that_cannot_see_locks_remove_nothing() -> Outcome {
+    let Some(bucket) = Bucket::of("credentials_that_cannot_see_locks_remove_nothing") else { return Ok(()) };
+    let (_cluster, mut sql) = loaded().await?;
+    sql.run(&bucket.repository("S3", "'object_lock.retention' = '1h', 'object_lock.mode' = 'compliance',")).await?;
+    back_up(&mut sql, "one").await?;
+    for access in ["S3", "BROKER local_broker"] {
+        sql.run("DROP REPOSITORY r").await?;
+        let wipe = bucket.as_plain_writer(&bucket.repository("S3", "'delete_if_exists' = 'true',")).await?;
+        refused(&mut sql, &wipe, "s3:GetObjectRetention").await?;
+        sql.run(&bucket.as_plain_writer(&bucket.repository(access, "")).await?).await?;
+        for statement in ["DROP SNAPSHOT one ON r", "PRUNE REPOSITORY r"] {
+            refused(&mut sql, statement, "s3:GetObjectRetention").await?;
+        }
+    }
+    let hidden = bucket.versions().await?.1;
+    assert!(hidden.iter().all(|key| key.contains("/__probe_")), "{hidden:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repository_without_retention_respects_legal_holds_and_needs_no_permission_for_locks() -> Outcome {
+    let Some(bucket) = Bucket::of("a_repository_without_retention") else { return Ok(()) };
+    let (_cluster, mut sql) = loaded().await?;
+    sql.run(&bucket.repository("S3", "")).await?;
+    back_up(&mut sql, "one").await?;
+    let (info, pack) = (bucket.key_with("/__info_").await?, bucket.key_with("/packs/").await?);
+    bucket.legal_hold(&info, "ON").await?;
+    refused(&mut sql, "DROP SNAPSHOT one ON r", "legal hold").await?;
+    bucket.legal_hold(&info, "OFF").await?;
+    bucket.legal_hold(&pack, "ON").await?;
+    sql.run("DROP SNAPSHOT one ON r").await?;
+    let warnings = sql.table("SHOW WARNINGS").await?;
+    assert!(warnings.len() == 1 && warnings[0].concat().contains("on its info object"), "{warnings:?}");
+    assert!(!bucket.versions().await?.1.contains(&pack));
+    bucket.legal_hold(&pack, "OFF").await?;
+
+    back_up(&mut sql, "two").await?;
+    sql.run("DROP REPOSITORY r").await?;
+    sql.run(&bucket.as_plain_writer(&bucket.repository("S3", "")).await?).await?;
+    sql.run("DROP SNAPSHOT two ON r").await?;
+    assert!(sql.table("SHOW WARNINGS").await?.concat().concat().contains("locks were not checked"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compliance_snapshot_needs_nothing_that_is_locked_in_governance_mode() -> Outcome {
+    let Some(bucket) = Bucket::of("a_compliance_snapshot") else { return Ok(()) };
+    let (_cluster, mut sql) = loaded().await?;
+    sql.run(&bucket.repository("S3", "'encryption.passphrase' = 'p', 'object_lock.retention' = '2h',")).await?;
+    back_up(&mut sql, "one").await?;
+    let first = bucket.locks().await?;
+    sql.run("ALTER REPOSITORY r SET PROPERTIES ('object_lock.retention' = '1h', 'object_lock.mode' = 'compliance')")
+        .await?;
+    for (label, reuses) in [("two", false), ("three", true)] {
+        back_up(&mut sql, label).await?;
+        let shown = sql.query(&format!("SHOW SNAPSHOT ON r WHERE SNAPSHOT = '{label}'")).await?;
+        assert_eq!(shown[0].get("ReusedBytes") != "0", reuses, "{shown:?}");
+    }
+    for (key, until) in bucket.locks().await? {
+        let is_shared = key.contains("/keys/") || key.ends_with("/__repo_info");
+        if is_shared || (!until.is_empty() && !first.contains_key(&key)) {
+            assert!(bucket.curl(&format!("/{key}?retention="), &[]).await?.contains("COMPLIANCE"), "{key}");
+        }
+    }
+    Ok(())
 }

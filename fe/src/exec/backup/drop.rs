@@ -30,10 +30,13 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     for id in &chosen.meant {
         context.meta.view(|state| free(state, &repository, id))?;
     }
-    let mut warnings = Vec::new();
+    // A removal that warns has said why objects are left.
+    let (mut warnings, mut unexplained) = (Vec::new(), Vec::new());
     let removing = async {
         for id in &chosen.meant {
-            warnings.extend(remove(context, &repository, &open, id).await?);
+            let given = remove(context, &repository, &open, id).await?;
+            unexplained.extend(given.is_empty().then_some(id));
+            warnings.extend(given);
         }
         for id in &chosen.unfinished {
             match remove(context, &repository, &open, id).await {
@@ -50,7 +53,7 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
         Error::timeout(format!("snapshot '{label}' is not completely removed after {limit} s; run the statement again"))
     };
     let left = tokio::time::timeout(REMOVE_WITHIN, removing).await.map_err(late)??;
-    let kept = chosen.meant.iter().filter(|id| left.iter().any(|entry| entry.timestamp == id.timestamp()));
+    let kept = unexplained.into_iter().filter(|id| left.iter().any(|entry| entry.timestamp == id.timestamp()));
     let warning = |id| {
         format!(
             "Some objects of snapshot {id} were kept because they may belong to another cluster's backup with the same label \
@@ -94,7 +97,7 @@ fn check_writable(repository: &Repository) -> Result<()> {
 }
 
 fn remover(context: &Context) -> Remover {
-    context.meta.view(|state| coffer_fe_backup::remover(state, now_ms()))
+    context.meta.view(|state| context.jobs.remover(state, now_ms()))
 }
 
 /// The snapshots that a statement is about.

@@ -7,13 +7,14 @@ use crate::exec::context::Context;
 use crate::exec::repository;
 use coffer_fe_meta::catalog::cluster as catalog;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
-use coffer_repo::{Content, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, ViewSummary};
+use coffer_repo::{Content, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, Stray, ViewSummary};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Time for each label beyond that of any statement: listing and reading one take two requests, many at a time.
 const PER_LABEL: Duration = Duration::from_millis(20);
+const REPOSITORY: &str = "the repository";
 /// The columns after `Status` in both forms.
 const SUMMARY_COLUMNS: [&str; 5] = ["Type", "NewBytes", "ReusedBytes", "Hold", "Schedule"];
 /// The last columns of both forms.
@@ -27,12 +28,13 @@ pub(in crate::exec) async fn rows(
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
     if (label, timestamp) == (None, None) {
-        return all(context, &repository).await.map(list);
+        let (open, labels) = labels_of(context, &repository).await?;
+        return repository::within_more(REPOSITORY, time_for(&labels), open.overview(None)).await.map(with_strays);
     }
-    repository::within("the repository", async {
+    repository::within(REPOSITORY, async {
         let open = repository::open(context, &repository).await?;
         match (label, timestamp) {
-            (Some(label), None) => Ok(list(open.summaries(vec![label.to_owned()]).await?)),
+            (Some(label), None) => open.overview(Some(label)).await.map(with_strays),
             (Some(label), Some(timestamp)) => {
                 let id = SnapshotId::new(label, timestamp)?;
                 let of_label = open.summaries(vec![label.to_owned()]).await?;
@@ -55,15 +57,34 @@ pub(in crate::exec) async fn rows(
 
 /// Every label. A large repository may take long, in proportion to what it holds; one that does not answer may not.
 pub(in crate::exec) async fn all(context: &Context, repository: &catalog::Repository) -> Result<Vec<Listed>> {
-    let what = "the repository";
+    let (open, labels) = labels_of(context, repository).await?;
+    repository::within_more(REPOSITORY, time_for(&labels), open.summaries(labels)).await
+}
+
+async fn labels_of(context: &Context, repository: &catalog::Repository) -> Result<(Repository, Vec<String>)> {
     let opening = async {
         let open = repository::open(context, repository).await?;
         let labels = open.labels().await?;
         Ok((open, labels))
     };
-    let (open, labels) = repository::within(what, opening).await?;
-    let more = PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
-    repository::within_more(what, more, open.summaries(labels)).await
+    repository::within(REPOSITORY, opening).await
+}
+
+fn time_for(labels: &[String]) -> Duration {
+    PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX)
+}
+
+/// The snapshots, followed by a row for each entry that may be one and cannot be read.
+fn with_strays((found, strays): (Vec<Listed>, Vec<Stray>)) -> RowSet {
+    let mut set = list(found);
+    for stray in strays {
+        let status = format!("ERROR: Cannot read '{}': {}", stray.path, stray.problem);
+        let mut row =
+            vec![Some(stray.name.clone()), Some(stray.timestamp().unwrap_or_default().to_owned()), Some(status)];
+        row.resize(set.columns.len(), None);
+        set.rows.push(row);
+    }
+    set
 }
 
 /// One row per label and status; with several snapshots, each has one line in a cell.

@@ -8,7 +8,7 @@
 //! location stays. Secrets are sealed before they go into the log.
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, removal, translated};
-use super::protection::{check_lock, check_names, take_credential};
+use super::protection::{check_lock, check_names, key_file_warning, take_credential};
 use super::{connect, folder, overlap, store, target, within};
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
@@ -22,7 +22,8 @@ use coffer_fe_sql::ast::{CreateRepository, Properties, RepositoryAccess};
 use coffer_proto::ids::RepositoryId;
 use coffer_repo::{Credential, Opened, probe_object_lock};
 use coffer_stdx::time::now_ms;
-use coffer_store::{hdfs, s3};
+use coffer_store::{Store, hdfs, s3};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// So long DROP REPOSITORY waits for the clean-up after cancelled backups.
@@ -53,8 +54,13 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<An
         context.meta.view(|state| overlap::check(&wanted, state.repositories.values()))?;
     }
     let credential = within("the key file", take_credential(&mut wanted.properties)).await?;
-    let proven = within("it", prove(context, &wanted, (given, removes), &credential)).await;
-    let (open, opened) = proven.context(|| format!("Failed to create repository: {}", target(&wanted)))?;
+    let proven = within("it", async {
+        let store = store(context, &wanted).await?;
+        let nested = folder::check_outside(&wanted.location, &*store, given.as_deref()).await?;
+        Ok((nested, prove(context, &wanted, store, (given, removes), &credential).await?))
+    });
+    let (nested, (open, opened)) =
+        proven.await.context(|| format!("Failed to create repository: {}", target(&wanted)))?;
     let remote_name = open.info().name.clone();
     wanted.properties.extend(open.master_key().map(key_properties).unwrap_or_default());
     let info = match opened {
@@ -65,6 +71,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<An
         ),
     };
     let mut warnings = misspelt(&wanted.location, &wanted.properties);
+    warnings.extend(nested.into_iter().chain(key_file_warning(&wanted.properties, &credential)));
     let new = NewRepository {
         name: wanted.name.clone(),
         remote_name,
@@ -178,11 +185,12 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
 async fn prove(
     context: &Context,
     wanted: &Repository,
+    store: Arc<dyn Store>,
     (given, removes): (Option<String>, bool),
     credential: &Credential,
 ) -> Result<(coffer_repo::Repository, Opened)> {
-    let store = store(context, wanted).await?;
-    if !wanted.read_only && object_lock(&wanted.properties)?.is_some() {
+    let lock = object_lock(&wanted.properties)?;
+    if !wanted.read_only && lock.is_some() {
         probe_object_lock(&*store, &wanted.remote_name).await?;
     }
     if removes {
@@ -195,7 +203,9 @@ async fn prove(
         None => folder::resolve(context, wanted, &*store).await?,
     };
     if !wanted.read_only {
-        return coffer_repo::Repository::create_with(store, &name, wanted.created_ms, credential).await;
+        let (open, opened) = coffer_repo::Repository::create_with(store, &name, wanted.created_ms, credential).await?;
+        let open = open.with_object_lock(lock);
+        return open.record_object_lock().await.map(|()| (open, opened));
     }
     let open = coffer_repo::Repository::open_with(store, &name, credential).await?;
     open.check_not_downgraded().await?;
@@ -227,6 +237,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
         properties.extend(others.into_iter().map(|other| (other, String::new())));
     }
     let mut warnings = misspelt(&repository.location, &properties);
+    warnings.extend(key_file_warning(&properties, &credential));
     let rekeys = !matches!(credential, Credential::None);
     if rekeys {
         if !repository.properties.contains_key(CIPHER) {

@@ -25,6 +25,16 @@ pub(super) async fn lock(location: &str) -> MutexGuard<'static, ()> {
     LOCKS[BuildHasherDefault::<DefaultHasher>::new().hash_one(last_segment) as usize % LOCKS.len()].lock().await
 }
 
+/// Refuses to create a repository inside the folder of another. One that is already there attaches with a warning, which is
+/// returned. `name` is the `remote_name`, if one was given.
+pub(super) async fn check_outside(location: &str, store: &dyn Store, name: Option<&str>) -> Result<Option<String>> {
+    let Some(problem) = coffer_repo::places::misplaced(store, location).await? else { return Ok(None) };
+    match coffer_repo::repositories_at(store).await?.iter().any(|found| name.is_none_or(|name| name == found)) {
+        true => Ok(Some(format!("This repository lies inside another. For the outer one, note that {problem}"))),
+        false => Err(Error::invalid(problem)),
+    }
+}
+
 /// The remote name for `wanted`, whose location `location` reaches.
 pub(super) async fn resolve(context: &Context, wanted: &Repository, location: &dyn Store) -> Result<String> {
     let found = coffer_repo::repositories_at(location).await?;

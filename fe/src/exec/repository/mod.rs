@@ -65,6 +65,12 @@ pub async fn open(context: &Context, repository: &Repository) -> Result<coffer_r
     {
         tracing::warn!(repository = %repository.name, %error, "cannot rewrite the missing __repo_info");
     }
+    // A repository that an earlier release locked has no such record yet.
+    if !repository.read_only
+        && let Err(error) = open.record_object_lock().await
+    {
+        tracing::warn!(repository = %repository.name, %error, "cannot record the use of Object Lock");
+    }
     Ok(open)
 }
 

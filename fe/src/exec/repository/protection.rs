@@ -53,6 +53,15 @@ pub(super) async fn take_credential(properties: &mut Properties) -> Result<Crede
     }
 }
 
+/// A warning if the passphrase comes from a key file and is not what an editor shows.
+pub(super) fn key_file_warning(properties: &Properties, credential: &Credential) -> Option<String> {
+    let (path, hazard) = (properties.get(KEY_FILE)?, credential.typing_hazard()?);
+    Some(format!(
+        "The content of the key file '{path}' {hazard}, and every byte of it counts. Keep an exact copy of the file, because \
+         the text as it looks will not unlock the repository"
+    ))
+}
+
 /// The Object Lock properties must be valid, and of use for this repository.
 pub(super) fn check_lock(repository: &Repository) -> Result<()> {
     let scheme = repository.location.split_once("://").map_or("", |(scheme, _)| scheme);

@@ -32,7 +32,8 @@ pub(super) async fn submit(context: &Context, statement: &Verify) -> Result<Answ
         let open = repository::open(context, &record).await?;
         let Some(label) = &statement.label else { return Ok(true) };
         let wanted = |timestamp: &String| statement.timestamp.as_ref().is_none_or(|wanted| wanted == timestamp);
-        Ok(open.snapshots_of(label).await?.iter().any(|entry| wanted(&entry.timestamp)))
+        let (found, strays) = open.overview(Some(label)).await?;
+        Ok(!strays.is_empty() || found.iter().any(|listed| wanted(&listed.entry.timestamp)))
     });
     if !exists.await? {
         return Err(Error::not_found(format!(

@@ -8,30 +8,36 @@ use super::{Runner, gone};
 use crate::action::Key;
 use crate::bases::{Bases, Candidates};
 use crate::lease;
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
-use coffer_repo::{Repository, SnapshotId};
+use coffer_repo::{Remover, Repository, SnapshotId};
 use coffer_stdx::Result;
 use futures::future::try_join_all;
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, OnceCell, watch};
 
 /// Renewals per lease duration.
 const RENEWALS: u32 = 6;
-/// Longest wait before a failed renewal is retried.
+/// Longest wait before a failed renewal or release is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Jobs remembered in [`LeaseAttempts`].
 const MAX_ATTEMPTS: usize = 1_024;
 /// Longest wait of a statement for the first write of a lease, and of an ending job for the release.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The newest jobs that have tried to take their lease.
+/// What this frontend has tried to do with the leases of the newest jobs.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct LeaseAttempts(watch::Sender<BTreeSet<JobId>>);
+pub(crate) struct LeaseAttempts {
+    /// The jobs that have tried to take their lease.
+    taken: watch::Sender<BTreeSet<JobId>>,
+    /// The leases whose release failed. DROP DATABASE may remove a job's record, and then only this names its lease.
+    unreleased: watch::Sender<BTreeMap<JobId, String>>,
+}
 
 impl LeaseAttempts {
     fn record(&self, job: JobId) {
-        self.0.send_modify(|jobs| {
+        self.taken.send_modify(|jobs| {
             jobs.insert(job);
             if jobs.len() > MAX_ATTEMPTS {
                 jobs.pop_first();
@@ -39,12 +45,33 @@ impl LeaseAttempts {
         });
     }
 
+    fn record_unreleased(&self, job: JobId, name: String) {
+        self.unreleased.send_modify(|leases| {
+            leases.insert(job, name);
+            if leases.len() > MAX_ATTEMPTS {
+                leases.pop_first();
+            }
+        });
+    }
+
+    /// [`lease::remover`], which also counts the leases whose release failed as ended.
+    pub(crate) fn remover(&self, state: &State, now_ms: u64) -> Remover {
+        let (mut remover, unreleased) = (lease::remover(state, now_ms), self.unreleased.borrow());
+        let ended = unreleased.iter().filter(|(job, _)| !is_active(state, **job));
+        remover.ended_leases.extend(ended.map(|(_, name)| name.clone()));
+        remover
+    }
+
     pub(crate) async fn wait(&self, job: JobId) {
-        let mut attempts = self.0.subscribe();
+        let mut attempts = self.taken.subscribe();
         if tokio::time::timeout(LEASE_TIMEOUT, attempts.wait_for(|jobs| jobs.contains(&job))).await.is_err() {
             tracing::info!(job = job.0, "the job is acknowledged before its lease is written");
         }
     }
+}
+
+fn is_active(state: &State, job: JobId) -> bool {
+    state.job(job).is_some_and(|job| job.is_active())
 }
 
 #[derive(Default)]
@@ -121,7 +148,7 @@ impl Runner {
     async fn write_lease(&self, id: JobId, new_bases: Option<Vec<SnapshotId>>) -> Result<()> {
         let Some((repository, name)) = self.lease_location(id) else { return Ok(()) };
         let mut held = self.leasing.held.lock().await;
-        if held.released || !self.meta.view(|state| state.job(id).is_some_and(|job| job.is_active())) {
+        if held.released || !self.meta.view(|state| is_active(state, id)) {
             return Ok(());
         }
         if let Some(bases) = new_bases {
@@ -145,9 +172,24 @@ impl Runner {
             self.open((id, Key::Meta), repository).await?.release_lease(&name).await
         };
         match tokio::time::timeout(LEASE_TIMEOUT, release).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(job = id.0, %error, "cannot release the job's lease; it will expire"),
-            Err(_) => tracing::warn!(job = id.0, "releasing the job's lease timed out; it will expire"),
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => tracing::warn!(job = id.0, %error, "cannot release the job's lease; retrying"),
+            Err(_) => tracing::warn!(job = id.0, "releasing the job's lease timed out; retrying"),
         }
+        self.lease_attempts.record_unreleased(id, name.clone());
+        tokio::spawn(self.clone().retry_release(id, repository, name));
+    }
+
+    /// Keeps trying for as long as the lease lasts, because it blocks other clusters until it is gone.
+    async fn retry_release(self, id: JobId, repository: RepositoryId, name: String) {
+        let expiry = Instant::now() + Duration::from_secs(self.config.repository_lease_s.get());
+        while Instant::now() < expiry {
+            tokio::time::sleep(RETRY_AFTER).await;
+            let release = async { self.open((id, Key::Meta), repository).await?.release_lease(&name).await };
+            if !self.meta.view(|state| is_active(state, id)) && within(release).await.is_ok() {
+                break;
+            }
+        }
+        self.lease_attempts.unreleased.send_modify(|leases| drop(leases.remove(&id)));
     }
 }
