@@ -1,11 +1,12 @@
 //! What a table is, independent of who keeps it: column types, schema, partition ranges, bucket hashing, the merge of
-//! rows with equal keys, and the way between text and Arrow values. Pure: no I/O, no clock. Shared by frontends (DDL,
-//! INSERT) and backends (loads, scans).
+//! rows with equal keys, and the way between text and Arrow values. Its only I/O is reading the host's time zone
+//! rules. Shared by frontends (DDL, INSERT) and backends (loads, scans).
 
 pub mod auto_increment;
 pub mod calendar;
 pub mod condition;
 pub mod date_format;
+mod host_zones;
 pub mod instant;
 pub mod layout;
 pub mod list;
@@ -18,6 +19,7 @@ pub mod route;
 pub mod scalar;
 pub mod schema;
 pub mod size;
+pub mod stored_type;
 mod sum;
 pub mod text;
 pub mod types;

@@ -1,8 +1,8 @@
 //! The time zone of a session or load: what `now()` and the like show, and what `unix_timestamp` takes a time for. Times
 //! that are stored have none.
 
+use crate::host_zones::offset;
 use arrow::array::timezone::Tz;
-use chrono::{DateTime, NaiveDateTime, Offset, TimeZone};
 use coffer_stdx::{Error, Result};
 
 /// A name that is none.
@@ -28,31 +28,38 @@ pub fn standard(name: &str) -> &str {
     }
 }
 
+/// For an abbreviation that is accepted as a zone but has several meanings: the one it gets, and what to write instead.
+pub fn ambiguity(name: &str) -> Option<String> {
+    let name = name.trim().to_ascii_uppercase();
+    let (meaning, others) = match name.as_str() {
+        "CST" => ("China Standard Time, +08:00", "Asia/Shanghai or America/Chicago"),
+        "EST" => ("-05:00 all year", "America/New_York or Australia/Sydney"),
+        "MST" => ("-07:00 all year", "America/Denver or Asia/Kuala_Lumpur"),
+        _ => return None,
+    };
+    Some(format!(
+        "time zone '{name}' is ambiguous (Coffer takes it for {meaning}); use an offset or a name such as {others}"
+    ))
+}
+
 /// Microseconds of UTC as those that a clock in the zone shows.
 pub fn to_local(micros: i64, zone: Tz) -> Option<i64> {
-    let utc = DateTime::from_timestamp(micros.div_euclid(SECOND_US), 0)?;
-    let local = utc.with_timezone(&zone).naive_local().and_utc().timestamp();
-    Some(local * SECOND_US + micros.rem_euclid(SECOND_US))
+    micros.checked_add(offset(micros.div_euclid(SECOND_US), zone)? * SECOND_US)
 }
 
 /// The other way, in whole seconds. A time that a clock shows twice is the first; one that it skips is the moment when it does.
 pub fn to_utc_seconds(micros: i64, zone: Tz) -> Option<i64> {
-    let local: NaiveDateTime = DateTime::from_timestamp(micros.div_euclid(SECOND_US), 0)?.naive_utc();
-    match zone.from_local_datetime(&local).earliest() {
-        Some(found) => Some(found.timestamp()),
-        None => set_forward(micros.div_euclid(SECOND_US), zone),
-    }
-}
-
-/// When the clock was set forward over a time that it never showed.
-fn set_forward(local: i64, zone: Tz) -> Option<i64> {
-    let ahead = |utc| Some(zone.offset_from_utc_datetime(&DateTime::from_timestamp(utc, 0)?.naive_utc()).fix());
+    let local = micros.div_euclid(SECOND_US);
     // No clock is more than a day away from UTC.
     let (mut before, mut after) = (local - DAY_S, local + DAY_S);
-    let old = ahead(before)?;
+    let old = offset(before, zone)?;
+    let new = offset(local - old, zone)?;
+    if new == old || offset(local - new, zone)? == new {
+        return Some(local - new);
+    }
     while after - before > 1 {
         let middle = before.midpoint(after);
-        if ahead(middle)? == old { before = middle } else { after = middle }
+        if offset(middle, zone)? == old { before = middle } else { after = middle }
     }
     Some(after)
 }
@@ -77,6 +84,10 @@ mod tests {
             for local in skipped {
                 assert_eq!(to_utc_seconds(local * SECOND_US, zone(name).unwrap()), Some(moment), "{name} {local}");
             }
+        }
+        // Berlin showed 02:30 twice, first at 00:30 UTC, and 03:00 once.
+        for (local, utc) in [(1_729_996_200, 1_729_989_000), (1_729_998_000, 1_729_994_400)] {
+            assert_eq!(to_utc_seconds(local * SECOND_US, zone("Europe/Berlin").unwrap()), Some(utc));
         }
         assert_eq!(zone("Mars/Base").unwrap_err().number(), UNKNOWN_TIME_ZONE);
     }

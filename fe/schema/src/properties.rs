@@ -130,6 +130,12 @@ pub fn without_effect(kept: &Properties, indexes: bool) -> Option<String> {
     (!parts.is_empty()).then(|| format!("stored, but without effect in Coffer: {}", parts.join("; ")))
 }
 
+/// The warning for a table's new properties: [`without_effect`], and an ambiguous time zone.
+pub fn warning(kept: &Properties, indexes: bool) -> Option<String> {
+    let zone = kept.get("dynamic_partition.time_zone").and_then(|name| coffer_table::zone::ambiguity(name));
+    without_effect(kept, indexes).into_iter().chain(zone).reduce(|first, second| format!("{first}; {second}"))
+}
+
 /// Check the properties of a database: replicas of tables that do not say, and whatever else its owner wants to keep there.
 pub fn for_database(properties: &Properties) -> Result<Option<u32>> {
     if properties.len() > limits::MAX_PROPERTIES {

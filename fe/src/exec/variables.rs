@@ -202,6 +202,7 @@ pub(super) fn warnings(session: &Session, assignments: &[(String, String)]) -> V
     let warning = |(name, _): &(String, String)| match name.to_ascii_lowercase().as_str() {
         "names" | "character_set" | "charset" => charset_warning(&value_of(session, "character_set_results")?),
         name if name.starts_with("character_set_") => charset_warning(&value_of(session, name)?),
+        "time_zone" => coffer_table::zone::ambiguity(&value_of(session, "time_zone")?),
         UNICODE_NAMES => (value_of(session, UNICODE_NAMES)? == "0")
             .then(|| format!("{UNICODE_NAMES} has no effect: non-ASCII names are always allowed")),
         _ => None,

@@ -5,6 +5,7 @@ use coffer_fe_meta::catalog::schedule::{Schedule, TIME_ZONE, Timing};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_table::zone;
 use croner::Cron;
+use std::collections::BTreeMap;
 
 const DAY_S: u64 = 86_400;
 const SECOND_US: i64 = 1_000_000;
@@ -27,6 +28,24 @@ pub fn check(timing: &Timing, now_ms: u64) -> Result<()> {
             None => Err(Error::invalid(format!("The cron expression '{text}' never fires; check its day and month"))),
         },
     }
+}
+
+/// Warnings for a new timing and new properties that are valid, but may not mean what their author expects.
+pub fn warnings(timing: Option<&Timing>, properties: &BTreeMap<String, String>) -> Vec<String> {
+    let quartz = match timing {
+        Some(Timing::Cron(text)) if has_quartz_weekday(text) => Some(format!(
+            "the cron expression '{text}' looks like Quartz, where weekday 1 is Sunday; here 1 is Monday and Sunday is 0 or 7. \
+             Write the weekday as a name, such as SUN"
+        )),
+        _ => None,
+    };
+    quartz.into_iter().chain(properties.get(TIME_ZONE).and_then(|name| zone::ambiguity(name))).collect()
+}
+
+/// Quartz requires a `?` in one of the two day fields.
+fn has_quartz_weekday(text: &str) -> bool {
+    let weekdays = text.split_whitespace().next_back().unwrap_or_default();
+    text.contains('?') && weekdays.split([',', '-']).any(|day| day.starts_with(|first: char| first.is_ascii_digit()))
 }
 
 /// A step starts again with each cycle of its field, so `*/90` in the minutes would run hourly, not every 90 minutes.
@@ -131,4 +150,22 @@ fn next_in_zone(cron: &Cron, zone_name: &str, after: i64) -> Option<i64> {
         }
     }
     Some(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quartz_weekday_numbers_and_ambiguous_zones_get_a_warning() {
+        let count = |text: &str| warnings(Some(&Timing::Cron(text.to_owned())), &BTreeMap::new()).len();
+        for text in ["0 45 2 ? * 1", "45 2 ? * 2-6", "0 0 2 ? * 6L", "0 0 2 ? * 1#2", "0 0 2 ? * MON,7"] {
+            assert_eq!(count(text), 1, "{text}");
+        }
+        for text in ["45 2 * * 1", "0 0 2 ? * SUN", "0 0 2 ? * MON#2", "0 0 2 1 * ?", "0 0 2 ? * *", "@weekly"] {
+            assert_eq!(count(text), 0, "{text}");
+        }
+        let in_zone = |name: &str| warnings(None, &BTreeMap::from([(TIME_ZONE.to_owned(), name.to_owned())]));
+        assert!(in_zone("cst")[0].contains("China") && in_zone("America/Chicago").is_empty());
+    }
 }

@@ -1,9 +1,9 @@
 //! What the properties of a table say about its dynamic partitions. Pure.
 
 use crate::periods::Moment;
-use arrow::array::timezone::Tz;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::StepUnit;
+use coffer_table::zone;
 use coffer_table::{ColumnType, calendar};
 use std::collections::BTreeMap;
 
@@ -173,13 +173,10 @@ fn periods(text: &str, unit: StepUnit) -> Result<Vec<(Moment, Moment)>> {
 impl Spec {
     /// The time of the zone, as a whole hour.
     pub fn local(&self, now_ms: u64) -> Result<Moment> {
-        let name = if self.zone.eq_ignore_ascii_case("CST") { "Asia/Shanghai" } else { &self.zone };
-        let zone: Tz =
-            name.parse().map_err(|_| Error::invalid(format!("Unknown or incorrect time zone: '{}'", self.zone)))?;
-        let seconds = i64::try_from(now_ms / 1_000).unwrap_or(i64::MAX);
-        let utc = chrono::DateTime::from_timestamp(seconds, 0).ok_or_else(|| Error::invalid("the clock is not set"))?;
-        let local = utc.with_timezone(&zone).naive_local().and_utc().timestamp();
-        Ok(Moment::at(local.saturating_mul(1_000_000)))
+        let unknown = |_| Error::invalid(format!("Unknown or incorrect time zone: '{}'", self.zone));
+        let rules = zone::zone(&self.zone).map_err(unknown)?;
+        let micros = i64::try_from(now_ms / 1_000).unwrap_or(i64::MAX).saturating_mul(1_000_000);
+        zone::to_local(micros, rules).map(Moment::at).ok_or_else(|| Error::invalid("the clock is not set"))
     }
 
     /// The unit as SHOW prints it.

@@ -124,7 +124,7 @@ pub async fn alter_table_set(
     let properties = properties::stored(properties)?;
     check_set(database, table, &properties, context.config.max_dynamic_partition_num.get())?;
     let (db, table) = (database.id, table.id);
-    let note = properties::without_effect(&properties, false);
+    let note = properties::warning(&properties, false);
     context.meta.propose(Command::SetProperties { db, table, properties }).await?;
     Ok(told(note))
 }

@@ -241,7 +241,7 @@ impl Plan {
                 limits::MAX_TABLETS_PER_STATEMENT
             )));
         }
-        let note = properties::without_effect(&checked.kept, !indexes.is_empty());
+        let note = properties::warning(&checked.kept, !indexes.is_empty());
         if statement.auto_buckets {
             checked.kept.insert(AUTO_BUCKET.to_owned(), "true".to_owned());
         }

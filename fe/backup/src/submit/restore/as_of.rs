@@ -2,7 +2,7 @@
 
 use chrono::{NaiveDate, NaiveDateTime};
 use coffer_fe_meta::error::{Error, Result};
-use coffer_table::zone::{to_utc_seconds, zone};
+use coffer_table::zone::{ambiguity, to_utc_seconds, zone};
 
 /// Formats that a time zone may follow, longest first.
 const FORMATS: [&str; 4] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M", "%Y-%m-%dT%H:%M"];
@@ -11,14 +11,35 @@ const MAX_SECONDS: u64 = 253_402_300_799;
 /// Characters of an invalid time that the error quotes.
 const MAX_QUOTED_CHARS: usize = 64;
 
+/// Abbreviations that are also names of zones. After a time they may mean another region, or winter time in summer.
+const ABBREVIATIONS: [&str; 8] = ["CST", "EST", "MST", "HST", "CET", "EET", "MET", "WET"];
+
 /// The last millisecond since 1970 UTC that `text` includes. A time without a fraction includes its whole second.
 pub fn parse(text: &str, session_zone: &str) -> Result<u64> {
-    last_ms(text.trim(), session_zone).ok_or_else(|| {
+    let invalid = |why: &str| {
         let quoted: String = text.chars().take(MAX_QUOTED_CHARS).collect();
-        Error::invalid(format!(
-            "Invalid AS OF time '{quoted}': write a time since 1970 as \"2026-11-22 16:18:12\" (session time zone), \
-             \"2026-11-22 16:18:12+08:00\" or \"2026-11-22-16-18-12\" (UTC, as in SHOW SNAPSHOT)"
-        ))
+        Error::invalid(format!("Invalid AS OF time '{quoted}': {why}"))
+    };
+    if let Some(why) = split(text.trim()).and_then(|(_, suffix)| unclear_zone(suffix.trim(), session_zone)) {
+        return Err(invalid(&why));
+    }
+    last_ms(text.trim(), session_zone).ok_or_else(|| {
+        invalid(
+            "write a time since 1970 as \"2026-11-22 16:18:12\" (session time zone), \"2026-11-22 16:18:12+08:00\", \
+             \"2026-11-22 16:18:12 America/Chicago\" or \"2026-11-22-16-18-12\" (UTC, as in SHOW SNAPSHOT)",
+        )
+    })
+}
+
+/// Why a time with this suffix does not identify one moment.
+fn unclear_zone(suffix: &str, session_zone: &str) -> Option<String> {
+    if suffix.is_empty() {
+        return ambiguity(session_zone).map(|why| format!("the session's {why}"));
+    }
+    ABBREVIATIONS.iter().any(|name| name.eq_ignore_ascii_case(suffix)).then(|| {
+        format!(
+            "the abbreviation {suffix} is ambiguous; use an offset such as -06:00 or a name such as America/Chicago"
+        )
     })
 }
 
@@ -86,6 +107,19 @@ mod tests {
             "2026-11-22 04:18:12 PM",
         ] {
             assert!(parse(text, "UTC").unwrap_err().message().starts_with("Invalid AS OF time"), "{text}");
+        }
+    }
+
+    #[test]
+    fn no_abbreviation_but_utc_and_gmt_chooses_a_snapshot() {
+        for name in ABBREVIATIONS.into_iter().chain(["cst", "CDT", "IST", "BST", "PST", "AST", "CEST", "ist"]) {
+            for text in [format!("2026-07-22 16:18:12 {name}"), format!("2026-07-22T16:18{name}")] {
+                assert!(parse(&text, "America/Chicago").unwrap_err().message().contains("America/Chicago"), "{text}");
+            }
+        }
+        assert!(parse("2026-07-22", "CST").unwrap_err().message().contains("session's time zone 'CST' is ambiguous"));
+        for text in ["2026-07-22 16:18:12 UTC", "2026-07-22 16:18:12 GMT", "2026-07-22-16-18-12"] {
+            assert_eq!(timestamp_text(parse(text, "CST").unwrap()), "2026-07-22-16-18-12");
         }
     }
 }
