@@ -1,6 +1,7 @@
 //! The Parquet files of a tablet: writing them, and reading their final rows with column changes, DELETEs and key models
 //! applied (section 7 of `repo/FORMAT.md`). Backends use it for scans, compaction and restores, and `cofferctl` for exports.
 
+mod columns;
 pub mod condition;
 pub mod limits;
 pub mod meta;
@@ -11,8 +12,8 @@ mod run;
 mod testing;
 pub mod write;
 
+pub use columns::{MergeColumns, columns_of, has_wider_column};
 pub use meta::{DataFile, Deletion, Rowset};
 pub use origin::{Directory, Origin};
 pub use rows::{ReadPlan, RowReader};
-pub use run::columns_of;
 pub use write::FileWriter;

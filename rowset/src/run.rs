@@ -2,22 +2,24 @@
 //! the file that hold no such row are passed over, and of the others only the rows that are wanted become arrays.
 //!
 //! Files have the columns that their table had when they were written. A column that came later is constant in them; one
-//! whose type was widened is converted as it is read. A condition on such a column is applied afterwards.
+//! of another type is checked and converted as it is read. A condition on such a column is applied afterwards.
 
+use crate::columns::{absent_value, position};
 use crate::condition::{Condition, Extent};
 use crate::limits::SCAN_BATCH_ROWS;
 use crate::meta::DataFile;
 use crate::origin::Origin;
 use crate::write::{from_arrow, from_parquet};
-use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array, new_null_array};
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions, UInt32Array};
 use arrow::compute::{CastOptions, cast_with_options, filter_record_batch, take};
 use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef};
 use arrow::error::ArrowError;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_table::condition::Filter;
+use coffer_table::stored_type::Fit;
 use coffer_table::widened_sum::WidenedSums;
-use coffer_table::{BatchBuilder, Column, Past, Schema};
+use coffer_table::{Column, Schema};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{
     ArrowPredicateFn, ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader,
@@ -82,6 +84,8 @@ struct Late {
 enum Source {
     /// Its position in what the reader gives.
     File(usize),
+    /// The same, where the file has another type than this column of the table.
+    Converted(usize, Box<Column>),
     /// The file is older than the column: one value for all rows.
     Constant(ArrayRef),
 }
@@ -192,38 +196,21 @@ impl Iterator for Run {
 impl Source {
     /// The values of a column in a batch of the file.
     fn read(&self, batch: &RecordBatch, field: &Field) -> Result<ArrayRef> {
-        match self {
-            Source::File(at) if batch.column(*at).data_type() == field.data_type() => Ok(batch.column(*at).clone()),
-            Source::File(at) => {
-                let exactly = CastOptions { safe: false, ..CastOptions::default() };
-                let cast = cast_with_options(batch.column(*at), field.data_type(), &exactly);
-                cast.map_err(|error| Error::corrupt(format!("column '{}': {error}", field.name())))
-            }
+        let values = match self {
+            Source::File(at) => batch.column(*at).clone(),
+            Source::Converted(at, column) => column.convert_stored(batch.column(*at))?,
             Source::Constant(one) => {
-                let all = UInt32Array::from(vec![0; batch.num_rows()]);
-                take(one, &all, None).map_err(from_arrow)
+                take(one, &UInt32Array::from(vec![0; batch.num_rows()]), None).map_err(from_arrow)?
             }
+        };
+        if values.data_type() == field.data_type() {
+            return Ok(values);
         }
+        // Only the representation differs: 64-bit decimals, or the member names of a nested type.
+        let cast =
+            cast_with_options(&values, field.data_type(), &CastOptions { safe: false, ..CastOptions::default() });
+        cast.map_err(|error| Error::corrupt(format!("column '{}': {error}", field.name())))
     }
-}
-
-/// One row with what a column is in files that are older than it.
-fn constant(column: &Column, value: Option<&str>) -> Result<ArrayRef> {
-    let Some(value) = value else { return Ok(new_null_array(&column.kind.arrow(), 1)) };
-    let one = Schema { columns: vec![column.clone()], model: coffer_table::Model::Duplicate, past: Past::default() };
-    let mut builder = BatchBuilder::new(&one);
-    builder.push(0, Some(value.as_bytes())).map_err(|misfit| {
-        Error::bug(format!("the value of older rows: {}", misfit.describe(&one, 0, Some(value.as_bytes()))))
-    })?;
-    builder.end_row();
-    Ok(builder.finish()?.column(0).clone())
-}
-
-/// The names of the columns that a file has.
-pub fn columns_of(origin: &dyn Origin, file: &DataFile) -> Result<Vec<String>> {
-    let reader = origin.open(file)?;
-    let builder = ParquetRecordBatchReaderBuilder::try_new(reader).map_err(from_parquet)?;
-    Ok(builder.schema().fields().iter().map(|field| field.name().clone()).collect())
 }
 
 /// The columns of a file that are read, and where each field of `schema` comes from.
@@ -232,25 +219,20 @@ fn sources(
     table: &Schema,
     fields: &[&Arc<Field>],
 ) -> Result<(ProjectionMask, Vec<Source>)> {
-    let there = metadata.schema().fields();
-    // A restored tablet may have been written when a column was spelled with other capitals.
-    let root = |field: &Arc<Field>| {
-        let stored = table.stored_name(field.name());
-        there.iter().position(|known| known.name().eq_ignore_ascii_case(stored))
-    };
-    let roots: Vec<Option<usize>> = fields.iter().copied().map(root).collect();
+    let there = metadata.schema();
+    let roots: Vec<Option<usize>> = fields.iter().map(|field| position(there, table, field.name())).collect();
     let mut sorted: Vec<usize> = roots.iter().flatten().copied().collect();
     sorted.sort_unstable();
     sorted.dedup();
     let source = |(root, field): (&Option<usize>, &&Arc<Field>)| {
-        if let Some(root) = root {
-            return Ok(Source::File(sorted.partition_point(|known| known < root)));
-        }
-        let column = table.index_of(field.name()).map(|at| &table.columns[at]);
-        match column.and_then(|column| Some((column, table.added(field.name())?))) {
-            Some((column, added)) => constant(column, added.value.as_deref()).map(Source::Constant),
-            None => Err(Error::corrupt(format!("it has no column '{}'", field.name()))),
-        }
+        let unknown = || Error::corrupt(format!("its table has no column '{}'", field.name()));
+        let column = &table.columns[table.index_of(field.name()).ok_or_else(unknown)?];
+        let Some(root) = root else { return absent_value(table, column).map(Source::Constant) };
+        let at = sorted.partition_point(|known| known < root);
+        Ok(match column.fit(there.field(*root).data_type())? {
+            Fit::Same => Source::File(at),
+            Fit::Narrower | Fit::Wider => Source::Converted(at, Box::new(column.clone())),
+        })
     };
     let sources = roots.iter().zip(fields).map(source).collect::<Result<_>>()?;
     Ok((ProjectionMask::roots(metadata.parquet_schema(), sorted), sources))
@@ -265,11 +247,9 @@ impl OpenFile {
     ) -> Result<OpenFile> {
         let file = origin.open(data)?;
         let metadata = ArrowReaderMetadata::load(&file, ArrowReaderOptions::new()).map_err(from_parquet)?;
+        let mut condition = condition.cloned();
+        let late = condition.take_if(|condition| !has_as_it_is(&metadata, table, condition));
         let metadata = narrowed(metadata, schema)?;
-        let (mut condition, mut late) = (condition.cloned(), None);
-        if table.past.is_in_files() {
-            late = condition.take_if(|condition| !has_as_it_is(&metadata, table, condition));
-        }
         let late = late.map(|condition| {
             let whole = table.arrow();
             let fields = condition.columns().iter().map(|column| whole.fields()[*column].clone()).collect();
@@ -351,15 +331,14 @@ impl Columns {
 
 /// Whether a file has all columns of a condition, with the types that they have now.
 fn has_as_it_is(metadata: &ArrowReaderMetadata, table: &Schema, condition: &Condition) -> bool {
-    let (there, whole) = (metadata.schema().fields(), table.arrow());
-    condition.columns().iter().map(|column| whole.field(*column)).all(|field| {
-        let stored = table.stored_name(field.name());
-        let known = there.iter().find(|known| known.name().eq_ignore_ascii_case(stored));
-        known.is_some_and(|known| known.data_type() == field.data_type())
+    let there = metadata.schema();
+    condition.columns().iter().map(|column| &table.columns[*column]).all(|column| {
+        position(there, table, &column.name).is_some_and(|at| *there.field(at).data_type() == column.kind.arrow())
     })
 }
 
-/// The file's columns as they are to be read: decimals with 64 bits where the wanted schema has them so.
+/// The file's columns as they are to be read: decimals with 64 bits where the wanted schema has them so. The reader
+/// does not rescale, so the file must have the same digits.
 fn narrowed(metadata: ArrowReaderMetadata, wanted: &SchemaRef) -> Result<ArrowReaderMetadata> {
     let is_narrow = |field: &&Arc<Field>| matches!(field.data_type(), DataType::Decimal64(..));
     let narrow: Vec<&Arc<Field>> = wanted.fields().iter().filter(is_narrow).collect();
@@ -367,9 +346,14 @@ fn narrowed(metadata: ArrowReaderMetadata, wanted: &SchemaRef) -> Result<ArrowRe
         return Ok(metadata);
     }
     let fields = metadata.schema().fields().iter().map(|field| {
-        match narrow.iter().find(|wanted| wanted.name().eq_ignore_ascii_case(field.name())) {
-            Some(wanted) => Arc::new(field.as_ref().clone().with_data_type(wanted.data_type().clone())),
-            None => field.clone(),
+        let DataType::Decimal128(precision, scale) = *field.data_type() else { return field.clone() };
+        let kind = DataType::Decimal64(precision, scale);
+        match narrow
+            .iter()
+            .any(|wanted| wanted.name().eq_ignore_ascii_case(field.name()) && *wanted.data_type() == kind)
+        {
+            true => Arc::new(field.as_ref().clone().with_data_type(kind)),
+            false => field.clone(),
         }
     });
     let schema = Arc::new(ArrowSchema::new(fields.collect::<Vec<_>>()));

@@ -24,7 +24,7 @@ import os
 import re
 import struct
 import sys
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from datetime import date, datetime, timezone
 from decimal import ROUND_HALF_UP, Decimal, getcontext
 from functools import reduce
@@ -116,13 +116,23 @@ def unwrap(path, passphrase):
     return master
 
 
-def unlock(root, key_id, passphrase, problems):
+def key_file_passphrases(content):
+    """The decoded text of a file with a byte order mark, then the content as it is."""
+    forms = [content]
+    for mark, encoding in [(b"\xef\xbb\xbf", "utf-8"), (b"\xff\xfe", "utf-16-le"), (b"\xfe\xff", "utf-16-be")]:
+        if content.startswith(mark):
+            with suppress(UnicodeDecodeError):
+                forms.insert(0, content[len(mark):].decode(encoding).encode())
+    return [re.sub(rb"\r?\n\Z", b"", form) for form in forms]
+
+
+def unlock(root, key_id, passphrases, problems):
     global unlocked
-    expect(passphrase, "missing encryption key: give --key-file or set COFFER_PASSPHRASE")
+    expect(any(passphrases), "missing encryption key: give --key-file or set COFFER_PASSPHRASE")
     tried = 0
     for path in sorted(root.glob("keys/" + "[0-9a-f]" * 64))[:16]:
         with going_on(problems), reading(f"keys/{path.name}"):
-            master = unwrap(path, passphrase)
+            master = next(filter(None, (unwrap(path, passphrase) for passphrase in passphrases)), None)
             tried += 1
             if master and hkdf(master, b"", b"coffer key id")[:16].hex() == key_id:
                 unlocked = root, master
@@ -195,7 +205,7 @@ def read_object(path, size=None):
     return data
 
 
-def open_repository(root, passphrase, problems):
+def open_repository(root, passphrases, problems):
     with reading(root / "__repo_info"):
         repository = json.loads((root / "__repo_info").read_bytes())
         check_version(repository["format"], 2)
@@ -206,9 +216,9 @@ def open_repository(root, passphrase, problems):
         expect((repository["format"], cipher) in [(1, "none"), (2, "aes-256-gcm")], f"encryption {cipher!r} is not known")
         expect(root.name == f"__coffer_repository_{repository['name']}", f"is of repository {repository['name']}")
     if cipher == "none":
-        expect(passphrase is None, "the repository is not encrypted, but a passphrase was given")
+        expect(not passphrases, "the repository is not encrypted, but a passphrase was given")
     else:
-        unlock(root, key_id, passphrase, problems)
+        unlock(root, key_id, passphrases, problems)
     return repository
 
 
@@ -347,6 +357,9 @@ TYPES = {"boolean": pa.bool_(), "tiny_int": pa.int8(), "small_int": pa.int16(), 
          "big_int": pa.int64(), "large_int": pa.decimal128(38, 0), "float": pa.float32(), "double": pa.float64(),
          "date": pa.date32(), "date_time": TIMES, "char": TEXT, "varchar": TEXT, "string": TEXT,
          "json": TEXT, "variant": TEXT, "binary": pa.large_binary()}
+SAME_TYPES = [{pa.string(), pa.large_string(), pa.string_view()}, {pa.binary(), pa.large_binary(), pa.binary_view()}]
+WIDENINGS = [{pa.int8(), pa.int16(), pa.int32(), pa.int64(), pa.decimal128(38, 0)}, {pa.float32(), pa.float64()},
+             {pa.date32(), TIMES}]
 DAY = 86_400_000_000
 TIME = re.compile(r"(\d{4})[-/]?(\d\d?)[-/]?(\d\d?)(?:[ T]?(\d\d?):?(\d\d?)(?::?(\d\d?))?(?:\.(\d+))?)?")
 getcontext().prec = 99  # Digits, more than any DECIMAL has.
@@ -410,6 +423,38 @@ def read_value(text, column, exactly=False):
     return pa.scalar(float(text) if pa.types.is_floating(kind) else int(text), kind)
 
 
+def is_same(stored: pa.DataType, kind: pa.DataType) -> bool:
+    """Writers differ in the names of members and in the width of offsets."""
+    if pa.types.is_nested(kind):
+        is_container = stored.id == kind.id or (pa.types.is_large_list(stored) and pa.types.is_list(kind))
+        return is_container and stored.num_fields == kind.num_fields and all(
+            is_same(stored.field(at).type, kind.field(at).type) for at in range(kind.num_fields))
+    return stored == kind or any({stored, kind} <= forms for forms in SAME_TYPES)
+
+
+def convert(values, column):
+    """A file's values in the type of their column. The two types must be related by widening, and no value may change."""
+    stored, kind = values.type, kind_of(column)[2]
+    if is_same(stored, kind):
+        return values.cast(kind)
+    problem = f"stores column {column['name']} as {stored}"
+    is_related = any({stored, kind} <= types for types in WIDENINGS) or all(map(pa.types.is_decimal, (stored, kind)))
+    expect(is_related, f"{problem}, but its type is {kind}")
+    try:
+        converted = values.cast(kind)
+    except pa.ArrowInvalid:
+        converted = None
+    is_rounded_sum = column.get("aggregate") == "sum" and kind == pa.float32()
+    expect(converted is not None and (is_rounded_sum or is_unchanged(converted.cast(stored), values)),
+           f"{problem}, with a value that {kind} cannot hold")
+    return converted
+
+
+def is_unchanged(back, values) -> bool:
+    """NaN counts as equal to itself."""
+    return not pc.any(pc.and_(pc.not_equal(back, values), pc.equal(values, values))).as_py()
+
+
 def read_rows(data, file, schema):
     """The rows of a file with the columns that the table has now."""
     stored = pq.ParquetFile(pa.BufferReader(data)).read()
@@ -420,7 +465,7 @@ def read_rows(data, file, schema):
         change, kind = past.get(lower(column["name"]), {}), kind_of(column)[2]
         source = lower(change.get("stored", column["name"]))
         if source in stored.column_names:
-            rows[column["name"]] = stored[source].cast(kind)
+            rows[column["name"]] = convert(stored[source], column)
         else:
             expect("added" in change, f"has no column {source}")
             text = change["added"].get("value")
@@ -625,11 +670,11 @@ def main():
 
     root, problems = arguments.location.resolve(), []
     with going_on(problems):
-        passphrase = os.environb.get(b"COFFER_PASSPHRASE") or None
+        passphrases = list(filter(None, [os.environb.get(b"COFFER_PASSPHRASE")]))
         if arguments.key_file:
             with reading(arguments.key_file):
-                passphrase = re.sub(rb"\r?\n\Z", b"", arguments.key_file.read_bytes())
-        repository = open_repository(root, passphrase, problems)
+                passphrases = key_file_passphrases(arguments.key_file.read_bytes())
+        repository = open_repository(root, passphrases, problems)
         infos = [path for path in sorted(root.glob("__ss_*/__info_*")) if INFO.fullmatch(path.name)]
         if arguments.label:
             infos = [path for path in infos if path.parent.name == f"__ss_{arguments.label}"

@@ -3,12 +3,13 @@
 use super::tests::{compaction, merge_once};
 use crate::scan::read::Scan;
 use crate::tablet::pinned::Pinned;
-use crate::tablet::testing::{batch, load, schema};
+use crate::tablet::testing::{batch, delete, load, schema};
 use crate::tablet::{Tablet, TabletStore};
 use arrow::array::{ArrayRef, Int32Array, RecordBatch, StringArray};
 use arrow::util::display::array_value_to_string;
 use coffer_proto::v1::{self, scan_comparison, scan_condition, scan_value};
-use coffer_table::{Column, ColumnType, Schema};
+use coffer_table::value::read_value;
+use coffer_table::{Column, ColumnType, Comparison, Condition, Predicate, Schema};
 use std::sync::Arc;
 
 /// Rows at a version under these columns, in order.
@@ -39,6 +40,7 @@ fn read_where(
         columns: columns.iter().map(|name| (*name).to_owned()).collect(),
         schema: if schema.past.is_none() { String::new() } else { serde_json::to_string(schema).unwrap() },
         condition,
+        narrow: true,
         ..v1::ScanTicket::default()
     };
     let mut scan = Scan::open(store, &ticket).unwrap();
@@ -135,4 +137,68 @@ fn a_merge_of_older_rowsets_alone_has_their_columns() {
     assert!(merge_once(&compaction, 7).unwrap());
     assert_eq!(files(&tablet, store), [["id", "name"]]);
     assert_eq!(read(store, 9, &added, &["n"]), ["7"; 8]);
+}
+
+const PRICE: ColumnType = ColumnType::Decimal { precision: 6, scale: 2 };
+const WIDE_PRICE: ColumnType = ColumnType::Decimal { precision: 10, scale: 4 };
+
+/// The key `id` and the column `price`.
+fn priced(id: ColumnType, price: ColumnType) -> Schema {
+    Schema { columns: vec![Column { key: true, ..Column::new("id", id) }, Column::new("price", price)], ..schema() }
+}
+
+fn row(schema: &Schema, values: [&str; 2]) -> RecordBatch {
+    let arrays = schema.columns.iter().zip(values).map(|(column, text)| read_value(column, text).unwrap());
+    RecordBatch::try_new(schema.arrow(), arrays.collect()).unwrap()
+}
+
+#[test]
+fn a_merge_keeps_the_types_of_its_inputs_and_applies_deletes_in_the_current_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let compaction = compaction(dir.path());
+    let (store, first) = (&compaction.store, priced(ColumnType::Int, PRICE));
+    (2..=8).for_each(|version| load(store, (7, version), &first, &[row(&first, [&version.to_string(), "1.25"])]));
+    let wide = changed(&priced(ColumnType::BigInt, WIDE_PRICE), |_| {});
+    let values = ["3", "5000000000"].map(str::to_owned).into();
+    let condition = Condition { column: "id".to_owned(), comparison: Comparison::NotIn, values };
+    delete(store, (7, 9), &wide, Predicate { conditions: vec![condition] });
+    assert!(merge_once(&compaction, 7).unwrap());
+    let (meta, pin) = store.tablet(7).unwrap().hold();
+    let origin = Pinned::origin(store, pin);
+    let is_wider: Vec<bool> =
+        meta.files().map(|file| coffer_rowset::has_wider_column(&*origin, file, &first).unwrap()).collect();
+    assert_eq!((is_wider, &meta.schema), (vec![false], &wide));
+    assert_eq!(read(store, 9, &wide, &["id", "price"]), ["3,1.2500"]);
+}
+
+/// A tablet of `table` with one file that was written under `file`.
+fn mismatched(store: &Arc<TabletStore>, table: &Schema, file: &Schema, price: &str) {
+    load(store, (7, 2), file, &[row(file, ["1", price])]);
+    let tablet = store.tablet(7).unwrap();
+    tablet.replace(crate::tablet::TabletMeta { schema: table.clone(), ..(*tablet.meta()).clone() });
+}
+
+#[test]
+fn a_scan_narrows_the_wider_files_that_an_old_restore_left() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, table) = (&compaction(dir.path()).store, priced(ColumnType::Int, PRICE));
+    mismatched(store, &table, &priced(ColumnType::BigInt, WIDE_PRICE), "1.25");
+    assert_eq!(read(store, 2, &table, &["id", "price"]), ["1,1.25"]);
+    assert_eq!(read_where(store, (2, &table), &["price"], equals("price", 125)), ["1.25"]);
+    assert!(read_where(store, (2, &table), &["id"], equals("price", 12_500)).is_empty());
+}
+
+#[test]
+fn a_scan_refuses_a_file_that_does_not_fit_its_table() {
+    for (stored, price, text) in
+        [(WIDE_PRICE, "1.2501", "cannot hold"), (ColumnType::String, "1.25", "but its type is")]
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let store = &compaction(dir.path()).store;
+        mismatched(store, &priced(ColumnType::Int, PRICE), &priced(ColumnType::Int, stored), price);
+        let tablets = vec![v1::TabletVersion { tablet_id: 7, version: 2 }];
+        let ticket = v1::ScanTicket { table_id: 1, tablets, columns: vec!["price".to_owned()], ..Default::default() };
+        let error = Scan::open(store, &ticket).unwrap().next_batch().unwrap_err();
+        assert!(error.message().contains(text), "{error}");
+    }
 }

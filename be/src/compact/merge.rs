@@ -12,8 +12,10 @@ use super::{Claimed, Compaction, segment};
 use crate::sync;
 use crate::tablet::layout::meta_file;
 use crate::tablet::pinned::Pinned;
+use crate::tablet::rowset::from_arrow;
 use crate::tablet::{DataFile, Rowset, Tablet, TabletMeta};
-use coffer_rowset::{FileWriter, Origin, ReadPlan, columns_of};
+use arrow::array::RecordBatch;
+use coffer_rowset::{FileWriter, MergeColumns, Origin, ReadPlan};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use coffer_table::Schema;
@@ -116,23 +118,6 @@ fn remove(path: &Path) {
     }
 }
 
-/// The columns that one of the inputs has. Others stay what they are in older files, so that a file has no column that came
-/// after its last version: a backup of that version may be restored where a column of that name is another one.
-fn present(meta: &TabletMeta, origin: &dyn Origin, inputs: &[Rowset]) -> Result<Schema> {
-    let mut schema = meta.schema.clone();
-    if schema.past.columns.values().all(|past| past.added.is_none()) {
-        return Ok(schema);
-    }
-    let mut there = BTreeSet::new();
-    for file in inputs.iter().flat_map(|rowset| &rowset.files) {
-        there.extend(columns_of(origin, file)?.into_iter().map(|name| name.to_ascii_lowercase()));
-    }
-    schema
-        .columns
-        .retain(|column| column.key || there.contains(&meta.schema.stored_name(&column.name).to_ascii_lowercase()));
-    Ok(schema)
-}
-
 /// Write the rows of the inputs as one file, durable; `None` when they have none.
 fn write(
     compaction: &Compaction,
@@ -144,16 +129,18 @@ fn write(
     if rows == 0 {
         return Ok(None);
     }
-    let meta = &TabletMeta { schema: present(meta, &*origin, inputs)?, ..meta.clone() };
-    let columns: Vec<usize> = (0..meta.schema.columns.len()).collect();
-    let plan = ReadPlan::new(origin, (&meta.schema, &meta.deletes), (&columns, meta.schema.arrow()), None)?;
-    let mut writer = FileWriter::create(&tablet.dir(), &meta.schema)?;
+    let files = inputs.iter().flat_map(|rowset| &rowset.files);
+    let MergeColumns { read, written } = MergeColumns::new(&*origin, &meta.schema, files)?;
+    // DELETEs may name values that only the table's current types hold, so rows are narrowed after they were read.
+    let columns: Vec<usize> = (0..read.columns.len()).collect();
+    let plan = ReadPlan::new(origin, (&read, &meta.deletes), (&columns, read.arrow()), None)?;
+    let mut writer = FileWriter::create(&tablet.dir(), &written)?;
     let path = writer.path().to_owned();
     let mut pace = Pace::new(compaction, inputs, rows);
     let fill = || -> Result<()> {
         for batch in plan.merge(inputs)? {
             let batch = batch?;
-            writer.write(&batch)?;
+            writer.write(&narrow(&batch, &written)?)?;
             pace.keep(batch.num_rows() as u64)?;
         }
         Ok(())
@@ -169,6 +156,11 @@ fn write(
     fsx::sync_dir(&tablet.dir())?;
     // Dropping it removes the file.
     Ok(Some(output).filter(|output| output.file.rows > 0))
+}
+
+fn narrow(batch: &RecordBatch, schema: &Schema) -> Result<RecordBatch> {
+    let columns = schema.columns.iter().zip(batch.columns()).map(|(column, values)| column.convert_stored(values));
+    RecordBatch::try_new(schema.arrow(), columns.collect::<Result<_>>()?).map_err(from_arrow)
 }
 
 /// Put the merged rowset in the place of its inputs, unless the tablet is another one by now.

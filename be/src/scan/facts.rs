@@ -5,10 +5,14 @@ use crate::tablet::meta::{DataFile, FIRST_VERSION};
 use crate::tablet::rows::counts_are_exact;
 use crate::tablet::rowset::from_parquet;
 use crate::tablet::{Tablet, TabletMeta, TabletStore};
+use arrow::datatypes::Schema as FileSchema;
 use coffer_proto::v1;
 use coffer_rowset::condition::{Extent, Value};
 use coffer_stdx::Result;
+use coffer_table::Schema;
+use parquet::arrow::parquet_to_arrow_schema;
 use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The facts of a ticket's tablets, in its order. Errors as of a scan.
@@ -31,9 +35,12 @@ fn of_tablet(tablet: &Arc<Tablet>, meta: &TabletMeta, columns: &[String]) -> Res
     let rows_exact = counts_are_exact(meta);
     let mut all_verified = true;
     let mut found: Vec<Option<Extent>> = vec![None; columns.len()];
+    let mut other_types = BTreeSet::new();
     for file in meta.files() {
         let (end, verified) = end_of(tablet, file)?;
         all_verified &= verified;
+        let stored = parquet_to_arrow_schema(end.file_metadata().schema_descr(), None).map_err(from_parquet)?;
+        other_types.extend(columns.iter().filter(|name| !has_table_type(&stored, &meta.schema, name)));
         for (name, known) in columns.iter().zip(&mut found) {
             for group in end.row_groups() {
                 let extent = Extent::of_named(group, name);
@@ -47,13 +54,15 @@ fn of_tablet(tablet: &Arc<Tablet>, meta: &TabletMeta, columns: &[String]) -> Res
     // What a merge makes of values need not lie between them.
     let is_kept =
         |name: &String| rows_exact || meta.schema.index_of(name).is_some_and(|at| meta.schema.columns[at].key);
-    let columns = columns.iter().zip(found).map(|(name, extent)| match extent.filter(|_| is_kept(name)) {
-        Some(extent) => v1::ColumnFacts {
-            least: extent.least.and_then(to_wire),
-            greatest: extent.greatest.and_then(to_wire),
-            nulls: extent.nulls,
-        },
-        None => v1::ColumnFacts::default(),
+    let columns = columns.iter().zip(found).map(|(name, extent)| {
+        match extent.filter(|_| is_kept(name) && !other_types.contains(name)) {
+            Some(extent) => v1::ColumnFacts {
+                least: extent.least.and_then(to_wire),
+                greatest: extent.greatest.and_then(to_wire),
+                nulls: extent.nulls,
+            },
+            None => v1::ColumnFacts::default(),
+        }
     });
     Ok(v1::TabletFacts {
         tablet_id: meta.tablet_id,
@@ -62,6 +71,12 @@ fn of_tablet(tablet: &Arc<Tablet>, meta: &TabletMeta, columns: &[String]) -> Res
         columns: columns.collect(),
         columns_exact: rows_exact && all_verified,
     })
+}
+
+/// Statistics are raw numbers, which mean something else in another type: 12500 is 1.25 with four decimal places.
+fn has_table_type(file: &FileSchema, table: &Schema, name: &str) -> bool {
+    let stored = file.fields().iter().find(|field| field.name().eq_ignore_ascii_case(name));
+    stored.zip(table.index_of(name)).is_some_and(|(field, at)| *field.data_type() == table.columns[at].kind.arrow())
 }
 
 /// The description at the end of a file. Whether the file is good is not found out here: it would have to be read as a whole.

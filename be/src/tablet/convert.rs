@@ -1,4 +1,5 @@
-//! Rewrites a downloaded tablet for a table that has the same columns but a different column history.
+//! Rewrites a downloaded tablet for a table that has the same columns but a different column history, or because its files
+//! have wider types than its snapshot's schema.
 //!
 //! The new files hold every column, in its current type and under the name that the target table stores it by. The directory
 //! is still temporary, so after a crash the tablet is downloaded again.

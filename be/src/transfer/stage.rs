@@ -10,6 +10,7 @@ use crate::transfer::local::{Donor, LocalFile, Search};
 use crate::transfer::restored_meta::{Wanted, name_of};
 use crate::transfer::verified;
 use coffer_proto::v1;
+use coffer_rowset::{Directory, has_wider_column};
 use coffer_stdx::error::Context;
 use coffer_stdx::fsx::Batch;
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -72,9 +73,10 @@ impl Staging {
     /// All files are there: writes the meta, and adds the rename that completes the tablet to the batch of its disk.
     pub(super) fn finish(&self, staged: &mut Staged, batches: &mut BTreeMap<PathBuf, Batch>) -> Result<()> {
         let Staged { tmp, meta, missing, disk, convert_to, .. } = staged;
-        if let Some(schema) = convert_to {
+        let is_wider = has_wider_file(tmp, meta).context(|| format!("check the files of tablet {}", meta.tablet_id))?;
+        if let Some(schema) = convert_to.as_ref().or(is_wider.then_some(&meta.schema)) {
             let converted = convert(tmp, meta, schema, || self.ctx.check());
-            *meta = converted.context(|| format!("rewrite tablet {} for the existing table", meta.tablet_id))?;
+            *meta = converted.context(|| format!("rewrite tablet {} for its table", meta.tablet_id))?;
         } else if self.standby {
             for file in missing.iter() {
                 let path = tmp.join(&file.name);
@@ -89,6 +91,12 @@ impl Staging {
         batches.entry(disk.root().to_owned()).or_default().rename(tmp, &dir);
         Ok(())
     }
+}
+
+/// Checks the column types of all files, wherever they came from. Returns whether one must be narrowed to the snapshot's schema.
+fn has_wider_file(dir: &Path, meta: &TabletMeta) -> Result<bool> {
+    let origin = Directory(dir.to_owned());
+    meta.files().try_fold(false, |found, file| Ok(has_wider_column(&origin, file, &meta.schema)? || found))
 }
 
 /// The disk on which the fewest bytes must be written, or else the one with the most space.

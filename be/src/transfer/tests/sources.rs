@@ -225,3 +225,17 @@ async fn erased_tablets_leave_nothing_in_the_trash() {
     let names: Vec<String> = trash.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     assert!(matches!(&names[..], [name] if name.ends_with("-10")), "{names:?}");
 }
+
+#[tokio::test]
+async fn files_of_other_types_fail_the_restore_whether_they_are_downloaded_or_reused() {
+    let backend = Backend::new().await;
+    let manifest = backed_up(&backend).await;
+    let mut other = schema();
+    other.columns[1].kind = coffer_table::ColumnType::Int;
+    for donors in [vec![], vec![10]] {
+        let mut work = backend.download_work(&manifest, &ALL[..1]);
+        (work.tablets[0].schema, work.tablets[0].donor_tablet_ids) = (serde_json::to_string(&other).unwrap(), donors);
+        let error = backend.run_download(work).await.unwrap_err();
+        assert!(error.kind() == ErrorKind::Corrupt && error.message().contains("'name' is stored as"), "{error}");
+    }
+}
