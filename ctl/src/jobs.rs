@@ -62,7 +62,11 @@ fn restore_statement(args: &RestoreJobArgs) -> String {
     let repository = name(&args.job.repository);
     let databases = renamed(&args.database, args.into.as_deref());
     let head = match (&args.label, &args.as_of) {
-        (Some(label), _) => format!("RESTORE SNAPSHOT {} FROM {repository} DATABASE {databases}", name(label)),
+        (Some(label), _) => {
+            // Only with AS does the cluster check that the snapshot is of the first database.
+            let databases = renamed(&args.database, Some(args.into.as_ref().unwrap_or(&args.database)));
+            format!("RESTORE SNAPSHOT {} FROM {repository} DATABASE {databases}", name(label))
+        }
         (None, Some(time)) => format!("RESTORE DATABASE {databases} FROM {repository} AS OF {}", quote(time)),
         (None, None) => format!("RESTORE DATABASE {databases} FROM {repository}"),
     };
@@ -145,6 +149,7 @@ mod tests {
     #[test]
     fn options_become_quoted_clauses() {
         assert_eq!(statement(&[]), "RESTORE DATABASE `d``` FROM `r`");
+        assert_eq!(statement(&["--label", "l"]), "RESTORE SNAPSHOT `l` FROM `r` DATABASE `d``` AS `d```");
         assert_eq!(statement(&["--as-of", "1'"]), "RESTORE DATABASE `d``` FROM `r` AS OF '1'''");
         assert_eq!(
             statement(&["--label", "l", "--into", "e", "--tables", "a,b=c", "--property", "k=\""]),

@@ -69,7 +69,7 @@ pub(crate) struct RestoreJobArgs {
     /// Restore into this database, which is created if it is missing.
     #[arg(long)]
     pub(crate) into: Option<String>,
-    /// The snapshot. Default: the database's newest.
+    /// The snapshot, which must be one of --database. Default: the database's newest.
     #[arg(long)]
     pub(crate) label: Option<String>,
     /// Use the newest snapshot at or before this time, such as "2026-11-22 16:00:00Z".

@@ -52,6 +52,14 @@ async fn each_command_waits_for_its_job_and_exits_with_its_result() -> Outcome {
         assert!(code == 0 && out.contains("State: FINISHED"), "{out} {err}");
         assert_eq!(sql.query(&format!("SELECT k FROM {table}")).await?.len(), 2);
     }
+    sql.run("INSERT INTO e.t VALUES (3)").await?;
+    for more in ["", " --dry-run", " --into e"] {
+        let (code, out, err) = cofferctl(&cluster, &format!("restore --database e --label {label}{more}")).await?;
+        assert!(code == 1 && err.contains("is a backup of database 'd', not of 'e'"), "{out} {err}");
+    }
+    assert_eq!(sql.query("SELECT k FROM e.t").await?.len(), 3);
+    let (code, out, err) = cofferctl(&cluster, &format!("restore --database d --label {label} --tables t")).await?;
+    assert!(code == 0 && out.contains("State: FINISHED"), "{out} {err}");
     let (code, out, err) = cofferctl(&cluster, "verify").await?;
     assert!(code == 0 && out.contains("[OK]"), "{out} {err}");
 
