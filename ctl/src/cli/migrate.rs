@@ -80,6 +80,9 @@ pub(crate) struct MigrateArgs {
     /// Time between the starts of two passes of --follow, such as 30s or 5m.
     #[arg(long, default_value = "30s", value_parser = duration, requires = "follow")]
     pub(crate) interval: Duration,
+    /// Exit with this code instead of 1 when another --follow takes over, so that a service manager does not restart this one.
+    #[arg(long, value_name = "CODE", value_parser = clap::value_parser!(u8).range(1..=125), requires = "follow")]
+    pub(crate) superseded_exit_code: Option<u8>,
     /// Catch up, make the source read-only, copy and verify the rest, and open the target for writes.
     #[arg(long, group = "mode")]
     pub(crate) cutover: bool,

@@ -31,6 +31,8 @@ pub(super) enum Outcome {
     },
     /// The source took loads after the snapshot.
     LoadedAfter,
+    /// The source has committed a load that is not visible yet, and so in no snapshot.
+    Unpublished,
     /// The source was emptied or replaced after the snapshot.
     ReplacedAfter,
     /// The source got it after the snapshot.
@@ -68,6 +70,7 @@ impl Outcome {
             Outcome::Equal => "equal".to_owned(),
             Outcome::Different { what } => format!("DIFFERENT: {}", what.join(", ")),
             Outcome::LoadedAfter => "loaded after the snapshot".to_owned(),
+            Outcome::Unpublished => "a committed load is not visible yet, and not in the snapshot".to_owned(),
             Outcome::ReplacedAfter => "emptied or replaced after the snapshot".to_owned(),
             Outcome::AddedAfter => "added after the snapshot".to_owned(),
             Outcome::Dropped => "dropped at the source after the snapshot".to_owned(),
@@ -116,7 +119,11 @@ impl Compared {
 
     /// Whether the target has it as it was restored, while the source has nothing to compare it with any more.
     pub(super) fn is_only_counted(&self) -> bool {
-        self.rows.is_some() && matches!(self.outcome, Outcome::LoadedAfter | Outcome::ReplacedAfter | Outcome::Dropped)
+        self.rows.is_some()
+            && matches!(
+                self.outcome,
+                Outcome::LoadedAfter | Outcome::Unpublished | Outcome::ReplacedAfter | Outcome::Dropped
+            )
     }
 
     /// More rows than the snapshot's files hold cannot be. Fewer can, by DELETE and by keys that merge.
@@ -159,7 +166,7 @@ fn went_on(mark: &Mark, now: Option<&Partition>) -> Option<Outcome> {
     if now.version < mark.version || mark.source_id.is_some_and(|id| id != now.id) {
         return Some(Outcome::ReplacedAfter);
     }
-    (now.version > mark.version).then_some(Outcome::LoadedAfter)
+    (now.version > mark.version).then_some(Outcome::LoadedAfter).or(now.unpublished.then_some(Outcome::Unpublished))
 }
 
 fn of_both(source: Option<Outcome>, target_changed: bool) -> Outcome {
@@ -296,7 +303,9 @@ mod tests {
 
     /// A partition of `MARK` with these ids and versions now.
     fn now(source: (u64, u64), target: (u64, u64)) -> Compared {
-        let side = |(id, version)| [("p".to_owned(), Partition { id, version, rows: 0, bytes: 0, replicas: 1 })].into();
+        let side = |(id, version)| {
+            [("p".to_owned(), Partition { id, version, unpublished: false, rows: 0, bytes: 0, replicas: 1 })].into()
+        };
         by_versions("t", &[("p".to_owned(), MARK)].into(), &side(source), &side(target)).remove(0)
     }
 
@@ -337,5 +346,18 @@ mod tests {
         assert_eq!(outcome(Some(&old), &old, &new), Some(Outcome::TargetChanged { source: None }));
         assert_eq!(outcome(Some(&old), &new, &new), None);
         assert!(outcome(None, &new, &old).unwrap().is_wrong());
+    }
+
+    #[test]
+    fn a_committed_load_that_is_not_visible_is_not_equal() {
+        for version in [FIRST_VERSION, 2] {
+            let side = |unpublished| {
+                [("p".to_owned(), Partition { id: 1, version, unpublished, rows: 0, bytes: 0, replicas: 1 })].into()
+            };
+            let marks = crate::migrate::snapshot::inferred(&side(false), &side(false), &side(false));
+            let outcome = |unpublished| by_versions("t", &marks, &side(unpublished), &side(false)).remove(0).outcome;
+            assert_eq!((outcome(false), outcome(true)), (Outcome::Equal, Outcome::Unpublished));
+            assert!(outcome(true).is_later());
+        }
     }
 }

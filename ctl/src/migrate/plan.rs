@@ -33,6 +33,9 @@ pub(super) struct Partition {
     pub(super) id: u64,
     /// Visible version.
     pub(super) version: u64,
+    /// Whether it has a committed load that is not visible yet.
+    #[serde(default)]
+    pub(super) unpublished: bool,
     /// Rows of one replica, as last reported.
     pub(super) rows: u64,
     /// Bytes of one replica, as last reported.
@@ -272,7 +275,7 @@ pub(super) mod tests {
     }
 
     pub(in super::super) fn partitions(versions: &[(&str, u64)]) -> Partitions {
-        let one = |version| Partition { id: 1, version, rows: 10, bytes: 1_000, replicas: 2 };
+        let one = |version| Partition { id: 1, version, unpublished: false, rows: 10, bytes: 1_000, replicas: 2 };
         versions.iter().map(|(name, version)| ((*name).to_owned(), one(*version))).collect()
     }
 

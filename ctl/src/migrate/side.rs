@@ -125,6 +125,7 @@ impl Cluster {
         let one = |row: &Row| Partition {
             id: number(row, "PartitionId"),
             version: number(row, "VisibleVersion"),
+            unpublished: number(row, "CommittedVersion") > number(row, "VisibleVersion"),
             rows: number(row, "RowCount"),
             bytes: bytes_of(row.get("DataSize")),
             replicas: number(row, "ReplicationNum"),

@@ -37,3 +37,12 @@ fn systemd_finds_no_fault_with_the_units() -> Outcome {
     }
     Ok(())
 }
+
+#[test]
+fn the_standby_unit_stays_stopped_after_a_takeover_or_a_refusal() -> Outcome {
+    let unit = std::fs::read_to_string(coffer_tests::crate_dir().join("../deploy/systemd/coffer-standby@.service"))?;
+    let code = unit.split_whitespace().skip_while(|word| *word != "--superseded-exit-code").nth(1);
+    let final_codes = unit.lines().find_map(|line| line.strip_prefix("RestartPreventExitStatus="));
+    assert_eq!((code, final_codes), (Some("6"), Some("2 6")));
+    Ok(())
+}

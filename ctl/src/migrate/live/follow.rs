@@ -9,7 +9,7 @@ use crate::migrate::database::Properties;
 use crate::migrate::left_behind;
 use crate::migrate::side::refusal;
 use crate::{interrupt, screen};
-use coffer_stdx::{Error, ErrorKind, Result, fsx};
+use coffer_stdx::{ErrorKind, Result, fsx};
 use jiff::Timestamp;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
@@ -34,26 +34,35 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
                 screen::complain("stopped; the target stays a standby");
                 return Ok(ExitCode::SUCCESS);
             }
-            ended => ended?,
+            Err(error) => return Err(error),
+            Ok(Ended::Superseded) => {
+                screen::complain(
+                    "cofferctl: another cofferctl migrate --follow has taken over the standby; run only one",
+                );
+                return Ok(args.superseded_exit_code.map_or(ExitCode::FAILURE, ExitCode::from));
+            }
+            Ok(Ended::Opened) => {}
         }
     }
     screen::complain("the target has been opened for writes; there is nothing left to follow");
     Ok(ExitCode::SUCCESS)
 }
 
-async fn follow(link: &mut Link, display: &mut Display, interval: Duration) -> Result<()> {
+/// Why there is nothing left to follow.
+enum Ended {
+    Opened,
+    Superseded,
+}
+
+async fn follow(link: &mut Link, display: &mut Display, interval: Duration) -> Result<Ended> {
     let mut pruned: Option<Instant> = None;
     loop {
         let begun = Instant::now();
         let seen = inspect(&mut link.target, &link.request.database).await;
         let seen = seen.map(|standby| display.standby = standby);
         let succeeded = match seen.map(|()| link.claim.obstacle(&display.standby)) {
-            Ok(Some(Obstacle::Opened)) => return Ok(()),
-            Ok(Some(Obstacle::Superseded)) => {
-                return Err(Error::conflict(
-                    "another cofferctl migrate --follow has taken over the standby; run only one",
-                ));
-            }
+            Ok(Some(Obstacle::Opened)) => return Ok(Ended::Opened),
+            Ok(Some(Obstacle::Superseded)) => return Ok(Ended::Superseded),
             Ok(Some(Obstacle::Cutover)) => {
                 display.show(&Event::Waiting);
                 false
