@@ -3,6 +3,14 @@
 use coffer_stdx::{Error, Result};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
+/// The first parts of the ids that the leader gives its tasks.
+const TASK_KINDS: [&str; 14] = [
+    "activate", "check", "clone", "discard", "download", "drop", "prepare", "publish", "release", "snapshot",
+    "surplus", "trash", "unlink", "upload",
+];
+/// The `Status` of a stream load's reply.
+const LOAD_STATUSES: [&str; 4] = ["Success", "Publish Timeout", "Label Already Exists", "Fail"];
+
 /// All metrics; names begin with `coffer_be_`.
 #[derive(Debug)]
 pub struct Metrics {
@@ -42,7 +50,7 @@ impl Metrics {
     /// All at zero.
     pub fn new() -> Metrics {
         let make = Maker { registry: Registry::new() };
-        Metrics {
+        let metrics = Metrics {
             tablets: make.gauge("tablets", "Tablets that are served"),
             bad_tablets: make.gauge("bad_tablets", "Tablets that are not served because their bytes are wrong"),
             disk_bytes: make.gauges("disk_bytes", "Bytes by data directory and kind", &["path", "kind"]),
@@ -63,7 +71,15 @@ impl Metrics {
             compaction_bytes: make.counter("compaction_bytes_total", "Bytes of files that were merged"),
             tasks: make.counters("tasks_total", "Tasks of the leader that ended", &["kind", "outcome"]),
             registry: make.registry,
+        };
+        // A rate needs an earlier sample, so a series that began at 1 would hide the first failure.
+        for (kind, outcome) in TASK_KINDS.into_iter().flat_map(|kind| [(kind, "ok"), (kind, "failed")]) {
+            metrics.tasks.with_label_values(&[kind, outcome]);
         }
+        for status in LOAD_STATUSES {
+            metrics.loads.with_label_values(&[status]);
+        }
+        metrics
     }
 
     /// A task ended.
@@ -124,6 +140,7 @@ mod tests {
     #[test]
     fn all_metrics_have_valid_names() {
         let metrics = Metrics::new();
+        assert!(metrics.text().unwrap().contains(r#"coffer_be_tasks_total{kind="upload",outcome="failed"} 0"#));
         metrics.task_ended("upload", false);
         assert!(metrics.text().unwrap().contains(r#"coffer_be_tasks_total{kind="upload",outcome="failed"} 1"#));
     }
