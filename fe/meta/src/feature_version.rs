@@ -16,7 +16,7 @@ use coffer_table::{Column, Schema};
 use std::collections::BTreeMap;
 
 /// The newest rules that this build knows.
-pub const KNOWN: u32 = ADOPTION;
+pub const KNOWN: u32 = RECOVERY;
 /// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
 /// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
 /// were changed meanwhile is refused.
@@ -41,6 +41,9 @@ pub const STANDBY: u32 = 8;
 /// PRIMARY KEY tables, JSON, binary and nested types, sequence and AUTO_INCREMENT columns, automatic partitions, statements
 /// that rewrite rows, and Broker Load.
 pub const ADOPTION: u32 = 9;
+/// Recovery epochs, and schedules that record their snapshots. Restores keep AUTO_INCREMENT counters, and a database that
+/// becomes a standby keeps its old data in the recycle bin.
+pub const RECOVERY: u32 = 10;
 
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
 fn since(state: &State, command: &Command) -> u32 {
