@@ -8,6 +8,7 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_store::Entry;
 use futures::{FutureExt, StreamExt, TryStreamExt};
+use std::collections::BTreeSet;
 
 /// Entries of an unknown folder that are searched for snapshots. A larger folder counts as a stray.
 const MAX_SEARCHED_ENTRIES: usize = 100_000;
@@ -106,6 +107,21 @@ impl Repository {
     /// What may be a snapshot or a hold and cannot be read. No pack is deleted while there is any. One listing per label.
     pub async fn strays(&self) -> Result<Vec<Stray>> {
         Ok(self.full_census().await?.strays)
+    }
+
+    /// Removes the links to the folders of these labels that a sweep has just emptied. They would count as strays.
+    pub(crate) async fn remove_emptied_links(&self, labels: BTreeSet<&str>) -> Result<()> {
+        if labels.is_empty() || !self.raw.may_be_mount_point() {
+            return Ok(());
+        }
+        for entry in self.top_level().await?.foreign {
+            if let Entry::Unreadable { path, is_leaf: true, .. } = entry
+                && self.layout.parse_snapshot_folder(&path).is_some_and(|label| labels.contains(label))
+            {
+                self.delete(path, false).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn folder_or_stray(&self, label: String) -> Result<LabelFolder> {

@@ -299,6 +299,7 @@ impl<'a> Collector<'a> {
             repository.remove_unused_guard(snapshot).await?;
         }
         repository.delete_all(garbage.paths(layout, |kind| kind == ObjectKind::Drop)).await?;
+        repository.remove_emptied_links(garbage.objects.keys().map(SnapshotId::label).collect()).await?;
         // Deletes on an unmounted file system appear to succeed.
         repository.check_there().await
     }

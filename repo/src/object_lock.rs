@@ -103,9 +103,10 @@ impl Repository {
         let state = self.lock_state(&info).await?;
         let lock_support = match state.retention {
             Some(_) => LockSupport::Visible,
-            None => match self.lock_support_of(&info).await? {
+            // `__repo_info` may be older than the bucket's versioning, which the probe never is.
+            None => match self.lock_support_of(&probe).await? {
                 Some(support) => support,
-                None => self.lock_support_of(&probe).await?.unwrap_or(LockSupport::Absent),
+                None => self.lock_support_of(&info).await?.unwrap_or(LockSupport::Absent),
             },
         };
         let purges = self.purges || state != LockState::default();

@@ -95,7 +95,7 @@ pub(crate) fn is_litter(path: &str) -> bool {
 
 /// Whether nothing is known about what the entry holds.
 pub(crate) fn is_opaque(entry: &Entry) -> bool {
-    !matches!(entry, Entry::Object(_) | Entry::Folder(_) | Entry::Unreadable { is_file: true, .. })
+    !matches!(entry, Entry::Object(_) | Entry::Folder(_) | Entry::Unreadable { is_leaf: true, .. })
 }
 
 /// Whether the entry may be or hold a part of a snapshot, judged by its path below `folder`.

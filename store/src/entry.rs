@@ -22,8 +22,8 @@ pub enum Entry {
     Unreadable {
         /// The path below the location, for display only.
         path: String,
-        /// False if it may be a folder.
-        is_file: bool,
+        /// False if other entries may lie below it.
+        is_leaf: bool,
         /// Why it cannot be read.
         reason: String,
     },
@@ -46,7 +46,7 @@ impl Entry {
             None => child.into(),
             Some(fault) => Entry::Unreadable {
                 path: child.path().replace(char::is_control, "\u{fffd}"),
-                is_file: matches!(child, Child::Object(_)),
+                is_leaf: matches!(child, Child::Object(_)),
                 reason: format!("its path {fault}"),
             },
         })
@@ -69,8 +69,8 @@ impl From<Entry> for v1::FolderEntry {
                 v1::FolderEntry { path, bytes, modified_ms, ..v1::FolderEntry::default() }
             }
             Entry::Folder(path) => v1::FolderEntry { path, folder: true, ..v1::FolderEntry::default() },
-            Entry::Unreadable { path, is_file, reason } => {
-                v1::FolderEntry { path, folder: !is_file, unreadable: reason, ..v1::FolderEntry::default() }
+            Entry::Unreadable { path, is_leaf, reason } => {
+                v1::FolderEntry { path, folder: !is_leaf, unreadable: reason, ..v1::FolderEntry::default() }
             }
         }
     }
@@ -80,7 +80,7 @@ impl From<v1::FolderEntry> for Entry {
     fn from(entry: v1::FolderEntry) -> Entry {
         let v1::FolderEntry { path, bytes, modified_ms, folder, unreadable } = entry;
         match folder {
-            _ if !unreadable.is_empty() => Entry::Unreadable { path, is_file: !folder, reason: unreadable },
+            _ if !unreadable.is_empty() => Entry::Unreadable { path, is_leaf: !folder, reason: unreadable },
             true => Entry::Folder(path),
             false => Entry::Object(ObjectInfo { path, bytes, modified_ms }),
         }

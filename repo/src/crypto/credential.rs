@@ -34,8 +34,8 @@ pub enum Credential {
 pub struct Passphrase {
     /// What a new key object is wrapped with.
     pub(super) bytes: Secret,
-    /// The content of the key file before it was decoded, which release 0.1.0 used as it was.
-    undecoded: Option<Secret>,
+    /// Other readings of a key file, which only open existing key objects.
+    alternatives: Vec<Secret>,
 }
 
 impl fmt::Debug for Passphrase {
@@ -52,15 +52,16 @@ impl Passphrase {
             [0xfe, 0xff, units @ ..] => from_utf16(units, u16::from_be_bytes),
             _ => content.strip_prefix(UTF8_BOM).map(|text| Zeroizing::new(text.to_vec())),
         };
-        match decoded {
-            Some(text) => Passphrase { bytes: secret(&text), undecoded: Some(secret(content)) },
-            None => Passphrase { bytes: secret(content), undecoded: None },
-        }
+        let bytes = secret(decoded.as_ref().map_or(content, |text| text));
+        // Release 0.1.0 did not decode, and a file that was typed again may have gained white space.
+        let mut alternatives = vec![secret(content), secret(bytes.trim_ascii())];
+        alternatives.retain(|other| *other != bytes && !other.is_empty());
+        Passphrase { bytes, alternatives }
     }
 
     /// What to try on an existing key object, in order.
     pub(super) fn spellings(&self) -> impl Iterator<Item = &[u8]> {
-        [Some(&self.bytes), self.undecoded.as_ref()].into_iter().flatten().map(|bytes| &bytes[..])
+        std::iter::once(&self.bytes).chain(&self.alternatives).map(|bytes| &bytes[..])
     }
 
     pub(super) fn check(&self) -> Result<()> {
@@ -88,7 +89,7 @@ fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Secret> {
 impl Credential {
     /// The UTF-8 bytes of `text`, without trimming or normalization.
     pub fn passphrase(text: &str) -> Credential {
-        Credential::Passphrase(Passphrase { bytes: Zeroizing::new(text.as_bytes().to_vec()), undecoded: None })
+        Credential::Passphrase(Passphrase { bytes: Zeroizing::new(text.as_bytes().to_vec()), alternatives: Vec::new() })
     }
 
     /// The content of a file as the passphrase, without one trailing line ending. A file with a byte order mark is
@@ -151,11 +152,19 @@ mod tests {
     async fn a_key_that_was_wrapped_with_the_undecoded_file_still_opens() {
         let master = MasterKey::generate().unwrap();
         for content in &saved_by_editors()[..2] {
-            let old = Passphrase { bytes: without_line_ending(content).to_vec().into(), undecoded: None };
+            let old = Passphrase { bytes: without_line_ending(content).to_vec().into(), alternatives: Vec::new() };
             let key = KeyObject::wrap(&master, &old).await.unwrap();
             let opened = key.unwrap_with(&Passphrase::of_file(content)).await.unwrap();
             assert_eq!(opened.unwrap().reveal(), master.reveal());
         }
+    }
+
+    #[test]
+    fn white_space_in_a_key_file_counts_but_is_also_tried_without() {
+        let spellings =
+            |content: &[u8]| Passphrase::of_file(content).spellings().map(<[u8]>::to_vec).collect::<Vec<_>>();
+        assert_eq!(spellings(b"key \n\n"), [&b"key \n"[..], b"key"]);
+        assert_eq!(spellings(b"key\r\n"), [b"key"]);
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use crate::fixture::{Fixture, everything, id, run_job};
 use coffer_repo::{Remover, Repository};
+use coffer_stdx::Error;
 use coffer_store::LocalAccess;
+use coffer_store::faulty::Faulty;
 use coffer_store::local::LocalStore;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -29,6 +31,15 @@ impl Disk {
         let access = LocalAccess { roots: vec![dir.path().to_owned()], ..LocalAccess::default() };
         let repository = fixture.open(Arc::new(LocalStore::open(dir.path(), &access).unwrap())).await.unwrap();
         Disk { root: dir.path().join(repository.layout().root()), repository, dir }
+    }
+
+    /// Fails this operation on every path that contains `part`.
+    fn failing(self, operation: &'static str, part: String, error: Error) -> Disk {
+        let access = LocalAccess { roots: vec![self.dir.path().to_owned()], ..LocalAccess::default() };
+        let store = Faulty::new(Arc::new(LocalStore::open(self.dir.path(), &access).unwrap()), move |call| {
+            (call.operation == operation && call.path.contains(&part)).then(|| error.clone())
+        });
+        Disk { repository: self.repository.through(Arc::new(store)).unwrap(), ..self }
     }
 
     fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) {
@@ -126,6 +137,33 @@ async fn a_renamed_info_keeps_its_packs_and_is_reported() {
 }
 
 #[tokio::test]
+async fn a_folder_that_cannot_be_listed_and_an_info_that_is_listed_but_not_found_protect() {
+    let fixture = Fixture::new(false).await;
+    for (operation, part, error) in
+        [("list", "__ss_s1", Error::denied("no")), ("get", "__ss_s1/__info", Error::not_found("no"))]
+    {
+        Disk::of(&fixture).await.failing(operation, part.to_owned(), error).check_protected(&fixture, operation).await;
+    }
+}
+
+#[tokio::test]
+async fn a_partial_repair_does_not_overwrite_a_block_that_may_come_back() {
+    let fixture = Fixture::new(false).await;
+    let (_, path) = fixture.pack(1);
+    let missing = Error::corrupt("HDFS has no readable replica of the block");
+    let disk = Disk::of(&fixture).await.failing("get", path.clone(), missing);
+    let inventory = disk.repository.inventory(&everything(), 0).await.unwrap();
+    let pack = &inventory.packs.iter().find(|pack| pack.contents.id == fixture.pack(1).0).unwrap().contents;
+    let damage = disk.repository.diagnose(pack).await.unwrap().unwrap();
+    let mut sources = fixture.sources.clone();
+    sources.remove(&pack.blobs[0].checksum);
+    let refusal =
+        disk.repository.rebuild_pack(pack, &damage, &sources, tempfile::tempfile().unwrap()).await.unwrap_err();
+    assert!(refusal.message().contains("may come back"), "{refusal}");
+    assert_eq!(fs::read(disk.dir.path().join(&path)).unwrap(), fixture.objects[&path]);
+}
+
+#[tokio::test]
 async fn links_are_followed_and_broken_ones_protect() {
     let fixture = Fixture::new(false).await;
     let disk = Disk::of(&fixture).await;
@@ -140,8 +178,12 @@ async fn links_are_followed_and_broken_ones_protect() {
     let report = disk.repository.verify(&everything(), &()).await.unwrap();
     assert_eq!((report.snapshots, report.findings), (2, vec![]));
 
-    for target in ["unmounted", "__ss_s1", ".."] {
+    assert_eq!(disk.drop("s1").await.unwrap(), [""; 0]);
+    assert_eq!((disk.prune().await, disk.has_packs(&fixture)), (vec![], [true, false, false]));
+
+    for target in ["unmounted", "../mount_point", "__ss_s1", ".."] {
         let disk = Disk::of(&fixture).await;
+        fs::create_dir(disk.dir.path().join("mount_point")).unwrap();
         disk.rename("__ss_s1", "../away");
         symlink(target, disk.root.join("__ss_s1")).unwrap();
         disk.check_protected(&fixture, target).await;

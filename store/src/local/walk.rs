@@ -88,7 +88,8 @@ impl Walk {
 
     fn visit(&mut self, path: &str, entry: &DirEntry, mut links: u32) -> io::Result<Option<Entry>> {
         let mut meta = entry.metadata()?;
-        if meta.is_symlink() && self.reach == Reach::Complete {
+        let is_link = meta.is_symlink();
+        if is_link && self.reach == Reach::Complete {
             links += 1;
             meta = match follow(&entry.path(), links) {
                 Ok(target) => target,
@@ -115,6 +116,13 @@ impl Walk {
             Err(error) if self.reach == Reach::Complete => return Err(error),
             Err(error) => !is_gone(&error),
         };
+        if is_link && !is_filled {
+            return Ok(Some(unreadable(
+                path,
+                true,
+                "the link leads to an empty directory, such as a bare mount point".to_owned(),
+            )));
+        }
         Ok(Entry::checked(Child::Folder(path.to_owned())).filter(|_| is_filled))
     }
 
@@ -140,8 +148,8 @@ fn follow(link: &Path, links: u32) -> io::Result<Metadata> {
     Ok(target)
 }
 
-fn unreadable(path: &str, is_file: bool, reason: String) -> Entry {
-    Entry::Unreadable { path: path.replace(char::is_control, "\u{fffd}"), is_file, reason }
+fn unreadable(path: &str, is_leaf: bool, reason: String) -> Entry {
+    Entry::Unreadable { path: path.replace(char::is_control, "\u{fffd}"), is_leaf, reason }
 }
 
 fn is_temporary(entry: &DirEntry) -> bool {

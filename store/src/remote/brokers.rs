@@ -15,7 +15,7 @@ use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect, connect_patient};
 use coffer_proto::status::{from_status, is_busy, is_refused, is_transport};
 use coffer_proto::v1::PingRequest;
 use coffer_proto::v1::broker_client::BrokerClient;
-use coffer_stdx::{Error, Result};
+use coffer_stdx::{Error, ErrorKind, Result};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tonic::Status;
@@ -108,11 +108,12 @@ impl Brokers {
                 if outcome.as_ref().is_err_and(|error| error.kind().is_transient()) {
                     setbacks::note(&self.location, &broker.name);
                 }
+                // "Not found" is an answer too. Otherwise the next call would wait for a silent broker again.
+                if outcome.as_ref().map_or_else(|error| error.kind() == ErrorKind::NotFound, Result::is_ok) {
+                    self.preferred.store(at, Ordering::Relaxed);
+                }
                 match outcome? {
-                    Ok(answer) => {
-                        self.preferred.store(at, Ordering::Relaxed);
-                        return Ok((answer, broker));
-                    }
+                    Ok(answer) => return Ok((answer, broker)),
                     Err(left) if sent() > 0 => return Err(left.cause()),
                     Err(Left::Unreachable(error)) => unreachable.push(error.message().to_owned()),
                     Err(Left::Busy(error)) => {
@@ -234,7 +235,6 @@ pub(super) fn error_of(status: &Status, broker: &str) -> Error {
 mod tests {
     use super::*;
     use coffer_proto::status::{busy, to_status};
-    use coffer_stdx::ErrorKind;
     use std::sync::Mutex;
 
     fn brokers(count: usize) -> Brokers {

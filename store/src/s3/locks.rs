@@ -60,20 +60,17 @@ impl Inner {
     /// HEAD silently omits a retention that the credentials may not read, whereas GetObjectRetention is refused.
     pub(super) async fn lock_support(&self, path: &str) -> Result<LockSupport> {
         let key = self.key(path)?;
-        let head = self.look(&key).await?;
+        // Object Lock requires versioning.
+        if self.look(&key).await?.version_id().is_none() {
+            return Ok(LockSupport::Absent);
+        }
         let get = self.client().await.get_object_retention().bucket(&self.settings.bucket).key(&key);
-        let Err(Failure { error, code, .. }) =
-            answered(&self.request("read the retention of", &key), ANSWER_WITHIN, get.send()).await
-        else {
-            return Ok(if head.version_id().is_some() { LockSupport::Visible } else { LockSupport::Absent });
-        };
-        match error.kind() {
-            _ if NO_RETENTION.contains(&code.as_str()) => Ok(LockSupport::Visible),
-            // Object Lock requires versioning.
-            _ if head.version_id().is_none() => Ok(LockSupport::Absent),
-            ErrorKind::Denied => Ok(LockSupport::Hidden),
-            kind if kind.is_transient() => Err(error),
-            _ => Ok(LockSupport::Absent),
+        match answered(&self.request("read the retention of", &key), ANSWER_WITHIN, get.send()).await {
+            Ok(_) => Ok(LockSupport::Visible),
+            Err(Failure { code, .. }) if NO_RETENTION.contains(&code.as_str()) => Ok(LockSupport::Visible),
+            Err(Failure { error, .. }) if error.kind() == ErrorKind::Denied => Ok(LockSupport::Hidden),
+            Err(Failure { error, .. }) if error.kind().is_transient() => Err(error),
+            Err(_) => Ok(LockSupport::Absent),
         }
     }
 

@@ -58,7 +58,7 @@ pub(super) fn key_file_warning(properties: &Properties, credential: &Credential)
     let (path, hazard) = (properties.get(KEY_FILE)?, credential.typing_hazard()?);
     Some(format!(
         "The content of the key file '{path}' {hazard}, and every byte of it counts. Keep an exact copy of the file, because \
-         the text as it looks will not unlock the repository"
+         typing the text as it looks may not unlock the repository"
     ))
 }
 
