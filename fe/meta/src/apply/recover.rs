@@ -2,7 +2,7 @@
 
 use super::catalog::{free_name, free_of_restore, known_database, known_database_mut, known_table, known_table_mut};
 use super::partition::{duplicate, take_name};
-use super::recycle_bin::{behind, put};
+use super::recycle_bin::{behind, continue_ids, put};
 use super::{legacy, transaction, view};
 use crate::catalog::database::Database;
 use crate::catalog::recycle_bin::Dropped;
@@ -69,6 +69,7 @@ fn recover_table(state: &mut State, db: DbId, mut table: Table, name: Option<&st
     }
     free_name(state, db, &table.name)?;
     has_room(database)?;
+    continue_ids(state, db, &mut table);
     known_database_mut(state, db)?.tables.insert(table.id, table);
     Ok(())
 }

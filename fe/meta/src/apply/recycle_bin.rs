@@ -6,12 +6,13 @@
 use super::catalog::{free_to_drop, known_database, known_database_mut, known_table};
 use super::legacy;
 use crate::catalog::recycle_bin::{BinEntry, Dropped};
-use crate::catalog::table::Partition;
+use crate::catalog::table::{Partition, Table};
 use crate::command::Outcome;
 use crate::error::{Error, Result};
 use crate::feature_version;
 use crate::limits;
 use crate::state::State;
+use coffer_ddl::properties::NEXT_ID;
 use coffer_proto::ids::{DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
@@ -27,6 +28,22 @@ pub(super) fn put(state: &mut State, what: Dropped, now_ms: u64) {
         forget(state, &[by_age[by_age.len() / 2].1]);
     }
     state.bin.insert(what.id(), BinEntry { what, dropped_ms: now_ms });
+}
+
+/// Raises the AUTO_INCREMENT counter of a table that is about to take a name above those of the name's other holders: the table
+/// that it replaces, and those in the recycle bin. Their ids must not be issued again.
+pub(super) fn continue_ids(state: &State, db: DbId, table: &mut Table) {
+    let Some(own) = table.next_id().filter(|_| state.rules >= feature_version::RECOVERY) else { return };
+    let Some(database) = state.databases.get(&db) else { return };
+    let dropped = state.bin.values().filter_map(|entry| match &entry.what {
+        Dropped::Table { db: of, table: old } => (*of == db && old.name == table.name).then_some(old),
+        Dropped::Database(old) => old.table(&table.name).filter(|_| old.name == database.name),
+        Dropped::Partition { .. } | Dropped::View { .. } => None,
+    });
+    let highest = dropped.chain(database.table(&table.name)).filter_map(Table::next_id).max();
+    if let Some(highest) = highest.filter(|highest| *highest > own) {
+        table.properties.insert(NEXT_ID.to_owned(), highest.to_string());
+    }
 }
 
 /// Loads are on their way into it: their versions would be missing when it comes back.

@@ -1,8 +1,9 @@
 //! Restore jobs: the plan gets its ids, and one entry switches every restored table at once.
 
+use super::catalog::known_database;
 use super::job::{check_tablets, forget_old_jobs, in_state, no_way, unknown};
 use super::recycle_bin;
-use crate::catalog::database::Database;
+use crate::catalog::database::{Database, STANDBY_SNAPSHOT};
 use crate::catalog::job::{JobTimes, ReplicaMove, RestoreJob, RestoreState, RestoreTarget, RestoreView, RestoredBytes};
 use crate::catalog::map::Map;
 use crate::catalog::partition_retention;
@@ -177,7 +178,8 @@ pub(super) fn advance(state: &mut State, id: JobId, (from, to): (&str, RestoreSt
 fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (db, options, views) = (job.db, job.options.clone(), job.views.clone());
-    let targets: Vec<RestoreTarget> = job.targets.iter().map(|target| placed(job, target)).collect();
+    let mut targets: Vec<RestoreTarget> = job.targets.iter().map(|target| placed(job, target)).collect();
+    targets.iter_mut().for_each(|target| recycle_bin::continue_ids(state, db, &mut target.table));
     let database = state.databases.get_mut(&db).ok_or_else(|| error::unknown_database(&db.to_string()))?;
     let (mut gone, mut gone_views) = (Vec::new(), Vec::new());
     if options.mirror {
@@ -238,22 +240,49 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     if let Some(job) = state.restores.get_mut(&id) {
         job.warnings.extend(warnings);
     }
-    if options.purge {
+    dispose(state, id, gone, now_ms)
+}
+
+/// Erases what the switch removed, or moves it to the recycle bin.
+fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Result<()> {
+    let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
+    let (options, database) = (&job.options, known_database(state, job.db)?);
+    let is_spared = options.purge && state.rules >= feature_version::RECOVERY && is_own_data(database, &gone);
+    if options.purge && !is_spared {
         purge(state, id, gone);
-    } else if options.recycle {
-        let warnings = if state.rules < feature_version::WHOLE_BIN {
-            let lost = recycle_bin::legacy_recycle(state, gone, now_ms);
-            if options.settles { lost } else { Vec::new() }
-        } else {
-            let behind = gone.iter().filter(|one| !recycle_bin::is_settled(one)).map(comes_back_behind).collect();
-            gone.into_iter().for_each(|one| recycle_bin::put(state, one, now_ms));
-            behind
-        };
-        if let Some(job) = state.restores.get_mut(&id) {
-            job.warnings.extend(warnings);
-        }
+        return Ok(());
+    }
+    if !options.recycle && !is_spared {
+        return Ok(());
+    }
+    let settles = options.settles;
+    let mut warnings = Vec::from_iter(is_spared.then(|| {
+        format!(
+            "what database '{}' held before it became a standby is in the recycle bin; open the database to RECOVER it",
+            database.name
+        )
+    }));
+    if state.rules < feature_version::WHOLE_BIN {
+        warnings.extend(recycle_bin::legacy_recycle(state, gone, now_ms).into_iter().filter(|_| settles));
+    } else {
+        warnings.extend(gone.iter().filter(|one| !recycle_bin::is_settled(one)).map(comes_back_behind));
+        gone.into_iter().for_each(|one| recycle_bin::put(state, one, now_ms));
+    }
+    if let Some(job) = state.restores.get_mut(&id) {
+        job.warnings.extend(warnings);
     }
     Ok(())
+}
+
+/// Whether a standby loses data that its source did not give it: this is its first restore, or it was opened and loaded
+/// since the last one. A switch gives a table and its partitions one time, which any load changes.
+fn is_own_data(database: &Database, gone: &[Dropped]) -> bool {
+    let was_loaded = |one: &Dropped| {
+        let Dropped::Table { table, .. } = one else { return false };
+        table.partitions.values().any(|partition| partition.visible_ms != table.created_ms || !partition.is_settled())
+    };
+    let is_first = !database.properties.contains_key(STANDBY_SNAPSHOT);
+    database.is_standby() && !gone.is_empty() && (is_first || gone.iter().any(was_loaded))
 }
 
 /// Makes an existing table able to hold restored partitions.

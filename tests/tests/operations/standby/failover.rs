@@ -1,4 +1,5 @@
-//! A live migration through S3 and through HDFS, with writers running and the leaders of both clusters killed.
+//! A live migration through S3 and through HDFS, with writers running and the leaders of both clusters killed; and
+//! migrations after a failure: a failback, and a source that has lost a backend.
 
 use super::pair::{FIRST_ROWS, LIMIT, Pair, definition, ended, is_writable, job_reaches, load};
 use anyhow::{Context, ensure};
@@ -144,4 +145,41 @@ async fn every_acknowledged_row_arrives_once_through_hdfs() -> Outcome {
         hdfs.fact("nn1")
     );
     migrate(&create).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_database_held_before_it_became_a_standby_can_be_recovered() -> Outcome {
+    let pair = Pair::local().await?;
+    let mut target = pair.target.sql();
+    for statement in [
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.sales (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1",
+        "INSERT INTO shop.sales VALUES (7)",
+        "ALTER DATABASE shop SET PROPERTIES ('standby' = 'true')",
+    ] {
+        target.run(statement).await?;
+    }
+    let first = pair.follow(&["--superseded-exit-code", "6"])?;
+    pair.next_pass().await?;
+    assert_eq!(target.query("SHOW CATALOG RECYCLE BIN").await?.len(), 1, "later passes add nothing");
+    let second = pair.follow(&[])?;
+    ended(first, 6).await?;
+    pair.run(&["--cutover"], 0).await?;
+    ended(second, 0).await?;
+    target.run("RECOVER TABLE shop.sales AS old_sales").await?;
+    assert_eq!(target.table("SELECT k FROM shop.old_sales").await?, [["7"]]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_copy_is_not_equal_while_a_committed_load_waits_for_a_backend() -> Outcome {
+    let pair = Pair::local().await?;
+    let source = pair.source.frontend();
+    load(source, "late").header("two_phase_commit", "true").must_succeed(csv(1, FIRST_ROWS, 10)).await?;
+    pair.source.node("be-2").kill();
+    let headers = [("label", "late"), ("txn_operation", "commit")];
+    let (_, answer) = coffer_tests::http::end_load(source, "shop/_stream_load_2pc", "root", &headers).await?;
+    let said = pair.run(&[], 3).await.with_context(|| answer.to_string())?;
+    assert!(said.contains("a committed load is not visible yet") && !said.contains("ALL EQUAL"), "{said}");
+    Ok(())
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::apply::fixtures::Sample;
+use crate::catalog::database::STANDBY_OWNER;
 use crate::catalog::job::{JobError, RestoreOptions, TransferPlan};
 use crate::command::Command;
 use crate::definition::Definition;
@@ -649,4 +650,35 @@ fn bytes_are_counted_once_per_task_and_outlive_the_cleanup() {
     sample.ok(&Command::JobCleaned { job });
     let kept: Vec<RestoredBytes> = sample.state.restores[&job].restored.values().copied().collect();
     assert_eq!(kept, [RestoredBytes { downloaded: 2, peer_copied: 4, reused: 6 }]);
+}
+
+/// Replaces table `t` as a pass of a standby does. Returns whether the old table went to the recycle bin.
+fn mirror_pass(sample: &mut Sample) -> bool {
+    let options = RestoreOptions { mirror: true, purge: true, recycle: true, ..RestoreOptions::default() };
+    let (old, wanted) = (sample.table, target(sample, "t", None));
+    let properties = BTreeMap::from([(STANDBY_OWNER.to_owned(), "me".to_owned())]);
+    let job =
+        JobId(sample.create(&Command::CreateRestore(NewRestore { options, properties, ..new(sample, vec![wanted]) })));
+    switch_now(sample, job);
+    step(sample, job, RestoreStep::Finished);
+    sample.table = sample.state.restores[&job].targets[0].table.id;
+    let is_in_bin = sample.state.bin.contains_key(&old.0);
+    assert_eq!(sample.state.restores[&job].purged.is_empty(), is_in_bin);
+    is_in_bin
+}
+
+#[test]
+fn a_standby_erases_only_what_an_earlier_pass_gave_it() {
+    for (rules, keeps) in [(feature_version::ADOPTION, false), (feature_version::RECOVERY, true)] {
+        let mut sample = Sample::new();
+        sample.state.rules = rules;
+        let marks = [("standby", "true"), (STANDBY_OWNER, "me")].map(|(key, value)| (key.to_owned(), value.to_owned()));
+        sample.state.databases.get_mut(&sample.db).unwrap().properties.extend(marks);
+        assert_eq!([mirror_pass(&mut sample), mirror_pass(&mut sample)], [keeps, false]);
+        // It was opened by hand, took a load, and is a standby again.
+        let table = sample.state.databases.get_mut(&sample.db).unwrap().tables.get_mut(&sample.table).unwrap();
+        table.partitions.values_mut().for_each(|partition| partition.visible_ms += 1);
+        assert_eq!([mirror_pass(&mut sample), mirror_pass(&mut sample)], [keeps, false]);
+        assert_eq!(sample.state.bin.len(), 2 * usize::from(keeps));
+    }
 }
