@@ -51,10 +51,15 @@ fn texts_of(state: &State, entry: u64, name: &str) -> Option<NewTexts> {
 
 /// The youngest of that name, or the one of that id.
 fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> {
+    // The partition of an unpartitioned table also goes by the table's current name, which a rename may have changed.
+    let is_table_name = |entry: &BinEntry| {
+        let table = without_partitions(state, entry.what.id()).and_then(|(db, table)| state.table_by_id(db, table));
+        table.is_some_and(|(_, table)| table.name.eq_ignore_ascii_case(&recover.name))
+    };
     let named = |entry: &&BinEntry| {
         let name = entry.what.name();
         let same = match recover.kind {
-            BinKind::Partition => name.eq_ignore_ascii_case(&recover.name),
+            BinKind::Partition => name.eq_ignore_ascii_case(&recover.name) || is_table_name(entry),
             BinKind::Database | BinKind::Table => name == recover.name,
         };
         same && recover.id.is_none_or(|id| id == entry.what.id())

@@ -229,3 +229,96 @@ async fn widening_a_sum_changes_no_value_in_the_table_or_its_restores() -> Outco
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_widened_distribution_column_finds_its_old_rows() -> Outcome {
+    let (_cluster, mut sql) = cluster(1).await?;
+    sql.run("CREATE TABLE d.t (k INT, v INT) UNIQUE KEY (k) DISTRIBUTED BY HASH (k) BUCKETS 8").await?;
+    sql.run("INSERT INTO d.t VALUES (-1, 0), (1, 0), (2, 0), (3, 0), (NULL, 0)").await?;
+    for (kind, value) in [("BIGINT", 1), ("LARGEINT", 2)] {
+        sql.run(&format!("ALTER TABLE d.t MODIFY COLUMN k {kind}")).await?;
+        assert_eq!(line(&mut sql, "SELECT k FROM d.t WHERE k IN (-1, 3) ORDER BY k").await?, "-1 3");
+        sql.run(&format!("INSERT INTO d.t SELECT k, {value} FROM d.t")).await?;
+        assert_eq!(line(&mut sql, "SELECT count(*), min(v) FROM d.t").await?, format!("5,{value}"));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_column_can_be_renamed_once_no_delete_is_stored() -> Outcome {
+    let (_cluster, mut sql) = cluster(1).await?;
+    sql.run("CREATE TABLE d.t (k INT, g INT, v INT) UNIQUE KEY (k, g) DISTRIBUTED BY HASH (k) BUCKETS 1").await?;
+    sql.run("INSERT INTO d.t VALUES (1, 1, 1), (2, 2, 2)").await?;
+    sql.run("DELETE FROM d.t WHERE v = 1").await?;
+    assert!(sql.error("ALTER TABLE d.t RENAME COLUMN g h").await?.message.contains("TRUNCATE"));
+    sql.run("TRUNCATE TABLE d.t").await?;
+    sql.run("INSERT INTO d.t VALUES (1, 1, 1)").await?;
+    sql.run("ALTER TABLE d.t RENAME COLUMN g h").await?;
+    assert_eq!(line(&mut sql, "SELECT h FROM d.t").await?, "1");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_is_undone_under_the_new_name_of_its_table() -> Outcome {
+    let (_cluster, mut sql) = cluster(2).await?;
+    sql.run("CREATE TABLE d.a (k INT) DISTRIBUTED BY HASH (k) BUCKETS 1 PROPERTIES ('replication_num' = '2')").await?;
+    backup(&mut sql, "s", "").await?;
+    sql.run("INSERT INTO d.a VALUES (1)").await?;
+    let error = sql.error("RESTORE SNAPSHOT d.s FROM r PROPERTIES ('replication_num' = '1')").await?;
+    assert!(error.message.contains("'2' with the requested one, which is 1"), "{error}");
+    sql.run("RESTORE SNAPSHOT d.s FROM r").await?;
+    sql.job_finished("SHOW RESTORE FROM d").await?;
+    sql.run("ALTER TABLE d.a RENAME b").await?;
+    for rows in ["1", "", "1"] {
+        sql.run("RECOVER PARTITION b FROM d.b").await?;
+        assert_eq!(line(&mut sql, "SELECT k FROM d.b").await?, rows);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_kind_of_restore_issues_an_auto_increment_id_again() -> Outcome {
+    let (_cluster, mut sql) = cluster(1).await?;
+    sql.run("CREATE TABLE d.t (id BIGINT AUTO_INCREMENT, v INT) UNIQUE KEY (id) DISTRIBUTED BY HASH (id) BUCKETS 1")
+        .await?;
+    let timestamp = backup(&mut sql, "s", "").await?;
+    let ways = [
+        ("SELECT 1", ""),
+        ("SELECT 1", ", 'atomic_restore' = 'true'"),
+        ("SELECT 1", ", 'mirror' = 'true', 'purge_replaced' = 'true'"),
+        ("DROP TABLE d.t", ""),
+        ("DROP DATABASE d", ""),
+    ];
+    for (supplied, (before, properties)) in (1..).map(|round: u64| round * 100_000_000).zip(ways) {
+        sql.run(&format!("INSERT INTO d.t VALUES ({supplied}, 0)")).await?;
+        sql.run(before).await?;
+        sql.run(&restore("d", "s", "", &timestamp, properties)).await?;
+        sql.job_finished("SHOW RESTORE FROM d").await?;
+        sql.run("INSERT INTO d.t (v) VALUES (1)").await?;
+        assert!(sql.scalar("SELECT id FROM d.t").await?.parse::<u64>()? > supplied, "{before}{properties}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ambiguous_zones_and_quartz_weekdays_are_not_accepted_silently() -> Outcome {
+    let (_cluster, mut sql) = cluster(1).await?;
+    let dynamic = "CREATE TABLE d.t (day DATE NOT NULL) PARTITION BY RANGE (day) () DISTRIBUTED BY HASH (day) BUCKETS 1 PROPERTIES (
+        'dynamic_partition.time_unit' = 'YEAR', 'dynamic_partition.end' = '1', 'dynamic_partition.prefix' = 'p',
+        'dynamic_partition.time_zone' = 'CST')";
+    for (statement, text) in [
+        (dynamic, "'CST' is ambiguous"),
+        ("ALTER TABLE d.t SET ('dynamic_partition.time_zone' = 'EST')", "'EST' is ambiguous"),
+        ("CREATE BACKUP SCHEDULE s FOR DATABASE d TO r CRON '0 45 2 ? 2 1'", "Quartz"),
+        ("ALTER BACKUP SCHEDULE s SET ('time_zone' = 'CST')", "'CST' is ambiguous"),
+        ("SET time_zone = 'cst'", "'CST' is ambiguous"),
+    ] {
+        sql.run(statement).await?;
+        assert!(line(&mut sql, "SHOW WARNINGS").await?.contains(text), "{statement}");
+    }
+    for time in ["2026-01-01 10:00:00", "2026-01-01 10:00:00 CST"] {
+        let error = sql.error(&format!("RESTORE DATABASE d FROM r AS OF '{time}'")).await?;
+        assert!(error.message.contains("is ambiguous"), "{error}");
+    }
+    Ok(())
+}

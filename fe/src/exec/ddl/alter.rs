@@ -68,6 +68,26 @@ impl Altered<'_> {
         Err(Error::invalid(format!("{kind} column[{name}] cannot be {what}")))
     }
 
+    /// Partition bounds are stored in their column's type. The bucket hash covers a number's value but not its width.
+    fn keeps_rows_in_place(&self, column: &Column, to: ColumnType) -> Result<()> {
+        let (name, from) = (&column.name, column.kind);
+        let is = |names: &[String]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
+        let hashes_alike = match (from, to) {
+            (ColumnType::Decimal { scale, .. }, ColumnType::Decimal { scale: new, .. }) => scale == new,
+            _ => from != ColumnType::Date,
+        };
+        let why = match (is(&self.table.partition_columns), is(&self.table.bucket_columns)) {
+            _ if from.arrow() == to.arrow() => return Ok(()),
+            (true, _) => "the bounds of its partitions are stored in the old type; copy the rows into a new table",
+            (_, true) if !hashes_alike => "its rows would belong in other buckets; copy them into a new table",
+            (_, true) if self.table.group().is_some() => {
+                "the tables of a colocation group share that type; first SET (\"colocate_with\" = \"\")"
+            }
+            _ => return Ok(()),
+        };
+        self.places_no_rows(name, &format!("changed from {from} to {to}: {why}"))
+    }
+
     fn add(&mut self, column: &Column, place: &Place) -> Result<()> {
         let name = &column.name;
         self.free(name)?;
@@ -150,7 +170,8 @@ impl Altered<'_> {
         self.places_no_rows(name, "renamed")?;
         if self.schema.columns[at].key && self.table.had_deletes {
             return Err(Error::not_supported(format!(
-                "renaming key column '{name}' is not supported: rows of table '{}' were deleted by it",
+                "renaming key column '{name}' is not supported: table '{}' stores the conditions of an earlier DELETE, which name \
+                 its key columns; copy the rows into a new table, or TRUNCATE this one",
                 self.table.name
             )));
         }
@@ -176,9 +197,7 @@ impl Altered<'_> {
                     before.kind, wanted.kind
                 )));
             }
-            if before.kind.arrow() != wanted.kind.arrow() {
-                self.places_no_rows(name, "changed to a type of another kind")?;
-            }
+            self.keeps_rows_in_place(&before, wanted.kind)?;
             if before.key {
                 columns::check_key(wanted)?;
             }
@@ -360,7 +379,7 @@ mod tests {
             ("MODIFY COLUMN n SMALLINT", "Can not change int to smallint"),
             ("MODIFY COLUMN n VARCHAR(20)", "Can not change int to varchar(20)"),
             ("MODIFY COLUMN v VARCHAR(20) NOT NULL", "nullable to non-nullable"),
-            ("MODIFY COLUMN k BIGINT", "Distribution column[k] cannot be changed"),
+            ("MODIFY COLUMN d DATETIME", "Partition column[d] cannot be changed from date to datetime"),
         ] {
             let error = alter(&events, sql).unwrap_err();
             assert!(error.message().contains(text), "{sql}: {error}");
@@ -428,5 +447,20 @@ mod tests {
         for sql in ["CREATE TABLE t (k INT, v INT KEY) UNIQUE KEY (k)", "CREATE TABLE t (v INT KEY)"] {
             assert!(coffer_fe_sql::parse(sql).unwrap_err().message().contains("KEY of column 'v'"), "{sql}");
         }
+    }
+
+    #[test]
+    fn a_distribution_column_is_widened_only_if_its_rows_keep_their_buckets() {
+        let spread = table("CREATE TABLE t (k INT, p DECIMAL(5, 1), d DATE) DISTRIBUTED BY HASH (k, p, d) BUCKETS 4");
+        for change in ["k BIGINT", "k LARGEINT", "p DECIMAL(20, 1)"] {
+            alter(&spread, &format!("MODIFY COLUMN {change}")).unwrap();
+        }
+        for change in ["p DECIMAL(20, 2)", "d DATETIME"] {
+            assert!(
+                alter(&spread, &format!("MODIFY COLUMN {change}")).unwrap_err().message().contains("other buckets")
+            );
+        }
+        let grouped = Table { properties: Properties::from([("colocate_with".to_owned(), "g".to_owned())]), ..spread };
+        assert!(alter(&grouped, "MODIFY COLUMN k BIGINT").unwrap_err().message().contains("colocation group"));
     }
 }

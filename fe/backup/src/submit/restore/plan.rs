@@ -228,9 +228,13 @@ fn replicas(
         }
     };
     if let Some(here) = here.filter(|here| here.replication_num != wanted) {
+        let (other, property) = match options.replicas {
+            Replicas::Reserved => ("partition in repository", "reserve_replica"),
+            Replicas::Number(_) | Replicas::AsBackedUp => ("the requested one", REPLICATION_NUM),
+        };
         return Err(Error::conflict(format!(
-            "Partition {} in table {table} has different replication num '{}' with partition in repository, which is \
-             {wanted}",
+            "Partition {} in table {table} has different replication num '{}' with {other}, which is {wanted}; leave out \
+             {property} to keep {1}, or set atomic_restore to replace the whole table",
             here.name, here.replication_num
         )));
     }
