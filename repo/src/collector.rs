@@ -68,6 +68,16 @@ impl Scan {
         let infos = all.filter(|(_, object)| object.kind == ObjectKind::Info);
         infos.map(|(id, object)| (id.clone(), object.clone())).collect()
     }
+
+    /// Snapshots that lack only their info and were not dropped. A copy tool may not have brought the info yet, so their parts
+    /// protect packs until the folder itself is removed.
+    fn without_info(&self) -> Vec<&SnapshotId> {
+        let lacks_info = |objects: &BTreeMap<SnapshotObject, Stat>| {
+            let has = |kind| objects.keys().any(|object| object.kind == kind);
+            has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop)
+        };
+        self.snapshots.iter().filter(|(_, objects)| lacks_info(objects)).map(|(id, _)| id).collect()
+    }
 }
 
 impl Root {
@@ -185,6 +195,9 @@ impl<'a> Collector<'a> {
             }
         }
         self.mark_parts(parts, garbage).await?;
+        for snapshot in scan.without_info() {
+            self.mark_folder(scan, snapshot, garbage).await?;
+        }
         self.mark_leases(scan, garbage).await
     }
 

@@ -121,6 +121,18 @@ async fn a_renamed_or_moved_snapshot_keeps_its_packs_and_is_reported() {
 }
 
 #[tokio::test]
+async fn a_snapshot_whose_info_is_away_keeps_its_packs_through_the_drop_of_another() {
+    let fixture = Fixture::new(false).await;
+    let disk = Disk::of(&fixture).await;
+    let (info, away) = (disk.info("s1"), disk.dir.path().join("away"));
+    disk.rename(&info, &away);
+    disk.drop("s2").await.unwrap();
+    disk.rename(&away, &info);
+    assert_eq!(disk.has_packs(&fixture), [true, true, false]);
+    assert_eq!(disk.repository.verify(&everything(), &()).await.unwrap().findings, []);
+}
+
+#[tokio::test]
 async fn a_renamed_info_keeps_its_packs_and_is_reported() {
     let fixture = Fixture::new(false).await;
     let renamings: [fn(&str) -> String; 3] = [
