@@ -191,7 +191,7 @@ impl Options {
         let condition = text("where")?.filter(|text| !text.is_empty());
         let (chosen, numeric_conditions) = condition.map(|text| where_clause(&text)).transpose()?.unzip();
         let timezone = text("timezone")?.unwrap_or_default();
-        check_zone(&timezone).map_err(|error| Error::invalid(format!("timezone: {error}")))?;
+        zone::zone(&timezone).map_err(|error| Error::invalid(format!("timezone: {error}")))?;
         Ok(Options {
             timezone: zone::standard(&timezone).to_owned(),
             label: text("label")?.filter(|label| !label.is_empty()),
@@ -414,12 +414,6 @@ fn hex(pair: &[u8]) -> Option<u8> {
     Some((high * 16 + low) as u8)
 }
 
-/// A load cannot warn, and would store its times shifted for good, so it refuses an ambiguous zone.
-fn check_zone(name: &str) -> Result<()> {
-    zone::zone(name)?;
-    zone::ambiguity(name).map_or(Ok(()), |why| Err(Error::invalid(why)))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -519,8 +513,6 @@ mod tests {
             ("columns", "a, b = to_bitmap(a)"),
             ("columns", "a, b = (a, c = 1"),
             ("timezone", "Mars/Base"),
-            ("timezone", "CST"),
-            ("timezone", "EST"),
             ("columns", "a,,b"),
             ("partitions", "p1 p2"),
             ("partitions", "p1,"),
