@@ -68,11 +68,7 @@ impl Cluster {
         if hello.cluster_id.is_empty() || hello.heartbeat_ms == 0 {
             return Err(Error::invalid("Hello without a cluster id or a heartbeat interval"));
         }
-        self.store.join_cluster(&hello.cluster_id)?;
-        self.check_term(hello.term)?;
-        if hello.term > self.term() {
-            self.store.set_leader_term(hello.term)?;
-        }
+        self.raise_term(&hello.cluster_id, hello.term)?;
         let backends: HashMap<u64, String> =
             hello.backends.iter().map(|backend| (backend.backend_id, backend.grpc.clone())).collect();
         sync::lock(&self.channels)
@@ -88,6 +84,30 @@ impl Cluster {
             Limits::of_process().learn(limit);
         }
         Ok(())
+    }
+
+    /// Refuses every earlier leader from now on, without opening a control stream. Blocking.
+    pub(crate) fn fence(&self, cluster_id: &str, term: u64) -> Result<()> {
+        let _one_at_a_time = sync::lock(&self.greeting);
+        self.raise_term(cluster_id, term)
+    }
+
+    fn raise_term(&self, cluster_id: &str, term: u64) -> Result<()> {
+        self.check_leader(cluster_id, term)?;
+        if term > self.term() {
+            self.store.set_leader_term(term)?;
+            sync::write(&self.state).term = term;
+        }
+        Ok(())
+    }
+
+    /// Refuses a foreign cluster and an earlier leader. A new backend joins the cluster. Blocking.
+    pub(crate) fn check_leader(&self, cluster_id: &str, term: u64) -> Result<()> {
+        if cluster_id.is_empty() {
+            return Err(Error::invalid("a request without a cluster id"));
+        }
+        self.store.join_cluster(cluster_id)?;
+        self.check_term(term)
     }
 
     /// The highest term of a leader seen so far.

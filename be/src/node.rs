@@ -22,6 +22,7 @@ use coffer_proto::channel::{self, MAX_MESSAGE_BYTES};
 use coffer_proto::secret::{self, Trust};
 use coffer_proto::v1::agent_server::AgentServer;
 use coffer_proto::v1::options_server::OptionsServer;
+use coffer_proto::v1::recovery_server::RecoveryServer;
 use coffer_proto::v1::replicas_server::ReplicasServer;
 use coffer_proto::v1::tablets_server::TabletsServer;
 use coffer_proto::{options, tls};
@@ -179,6 +180,7 @@ async fn serve_grpc(
     let limit = MAX_MESSAGE_BYTES;
     channel::server()
         .layer(secret::guard())
+        .add_service(RecoveryServer::new(agent.recovery()).max_decoding_message_size(limit))
         .add_service(AgentServer::new(agent).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(TabletsServer::new(tablets).max_decoding_message_size(limit).max_encoding_message_size(limit))
         .add_service(ReplicasServer::new(replicas).max_encoding_message_size(limit))

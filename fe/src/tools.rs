@@ -3,8 +3,10 @@
 
 use clap::Subcommand;
 use coffer_fe_cluster::config::Config;
+use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::error::{Error, Result};
-use coffer_fe_meta::jobs::JobKind;
+use coffer_fe_meta::jobs::{JobKind, JobRef};
+use coffer_fe_meta::state::State;
 use coffer_fe_raft::offline::{self, Offline};
 use coffer_stdx::secret::{MASK, is_secret_key};
 use serde::Serialize;
@@ -29,7 +31,8 @@ pub enum Tool {
         #[arg(long)]
         to: PathBuf,
     },
-    /// Create a metadata directory from an exported file. This frontend becomes the cluster's only one.
+    /// Create a metadata directory from an exported file. This frontend becomes the cluster's only one. Running jobs
+    /// are cancelled and backup schedules paused.
     Import {
         /// A file that `export` wrote.
         #[arg(long)]
@@ -60,6 +63,7 @@ pub fn run(tool: &Tool, config: &Config, out: impl Write) -> Result<()> {
             let offline = offline::import(dir, from, &config.grpc_address())?;
             writeln!(out, "imported into {}: {}", dir.display(), offline.about())?;
             writeln!(out, "start this frontend, then add others; none may start with an older directory")?;
+            describe_epoch(offline.state(), &mut out)?;
         }
         Tool::RecoverSingle { the_other_frontends_are_gone } => {
             recover(config, *the_other_frontends_are_gone, &mut out)?;
@@ -112,6 +116,37 @@ fn recover(config: &Config, confirmed: bool, out: &mut impl Write) -> Result<()>
     writeln!(out, "recovered; the previous metadata is kept in {}", before.display())?;
     let others: Vec<String> = others.iter().map(u64::to_string).collect();
     writeln!(out, "frontends left out: {}; add them again with empty directories", others.join(", "))?;
+    describe_epoch(Offline::open(&config.meta_dir)?.state(), out)
+}
+
+/// What the new recovery epoch has stopped, and what the operator does next.
+fn describe_epoch(state: &State, out: &mut impl Write) -> Result<()> {
+    writeln!(
+        out,
+        "backends will set aside any data that is newer than this metadata; start them first, then see SHOW PROC \"/recovery\""
+    )?;
+    let now_ms = state.recovery.started_ms();
+    let backups = state.backups.values().filter(|job| job.times.finished == now_ms).map(JobRef::Backup);
+    let restores = state.restores.values().filter(|job| job.times.finished == now_ms).map(JobRef::Restore);
+    let verifications = state.verifications.values().filter(|job| job.times.finished == now_ms).map(JobRef::Verify);
+    for job in backups.chain(restores).chain(verifications) {
+        writeln!(out, "cancelled {} job {} ({}); submit it again if needed", job.kind().name(), job.id(), job.label())?;
+    }
+    for database in state.databases.values().filter(|database| database.is_followed() && !database.is_read_only()) {
+        writeln!(
+            out,
+            "WARNING: database {} has had a standby. If it was cut over or promoted since this metadata was saved, both now take \
+             writes; set the property read_only here",
+            database.name
+        )?;
+    }
+    let is_paused = |schedule: &&Schedule| state.ledger(schedule).is_some_and(|ledger| ledger.is_paused_by_recovery());
+    for (at, schedule) in state.schedules.values().filter(is_paused).enumerate() {
+        if at == 0 {
+            writeln!(out, "backup schedules are paused. Once you have checked the data, resume them:")?;
+        }
+        writeln!(out, "  RESUME BACKUP SCHEDULE `{}`;", schedule.spec.name.replace('`', "``"))?;
+    }
     Ok(())
 }
 
@@ -119,12 +154,7 @@ fn recover(config: &Config, confirmed: bool, out: &mut impl Write) -> Result<()>
 fn dump(offline: &Offline, out: &mut impl Write) -> Result<()> {
     use coffer_fe_meta::catalog::map::Map;
     let state = offline.state();
-    let core = coffer_fe_meta::state::State {
-        databases: Map::new(),
-        transactions: Map::new(),
-        bin: Map::new(),
-        ..state.without_jobs()
-    };
+    let core = State { databases: Map::new(), transactions: Map::new(), bin: Map::new(), ..state.without_jobs() };
     write!(out, "{{\n\"about\": {},\n\"core\": {},\n\"databases\": [", offline.about(), shown(&core)?)?;
     for (at, database) in state.databases.values().enumerate() {
         let (comma, id) = (if at == 0 { "" } else { "," }, database.id);

@@ -11,6 +11,7 @@ pub mod disk;
 pub mod http;
 mod leaks;
 pub mod loads;
+mod metadata;
 pub mod mysql;
 pub mod node;
 pub mod ports;

@@ -203,6 +203,18 @@ impl TaskQueue {
         }
     }
 
+    /// Cancels every task and waits until all have ended.
+    pub(super) async fn cancel_all(&self) {
+        let cancel = |running: &Running| {
+            running.cancel.cancel();
+            running.ended.clone()
+        };
+        let ends: Vec<CancellationToken> = sync::lock(&self.state).running.values().map(cancel).collect();
+        for ended in ends {
+            ended.cancelled().await;
+        }
+    }
+
     /// Tasks waiting or running.
     pub fn running(&self) -> usize {
         sync::lock(&self.state).running.len()

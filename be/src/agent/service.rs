@@ -2,6 +2,7 @@
 //! accepted stream replaces the one before, so that two leaders never drive this backend at once.
 
 use crate::agent::queue::{Deps, TaskQueue};
+use crate::agent::recovery::RecoveryService;
 use crate::agent::report::{self, Process};
 use crate::agent::session::Session;
 use crate::cluster::Cluster;
@@ -54,6 +55,11 @@ impl AgentService {
     /// Tasks waiting or running.
     pub fn running_tasks(&self) -> usize {
         self.shared.queue.running()
+    }
+
+    pub(crate) fn recovery(&self) -> RecoveryService {
+        let Shared { store, cluster, queue, .. } = &*self.shared;
+        RecoveryService { store: store.clone(), cluster: cluster.clone(), queue: queue.clone() }
     }
 
     async fn open(

@@ -4,7 +4,7 @@ use super::history_tests::{alter, batch, data_dir, family_from, first_schema, ro
 use super::tests::{compaction, merge_once};
 use super::{Compaction, merge};
 use crate::tablet::replace::Replacement;
-use crate::tablet::{LoadWriter, Publish, PublishTablet, Tablet, rowset};
+use crate::tablet::{Histories, LoadWriter, Publish, PublishTablet, Tablet, rowset};
 use crate::transfer::testing::{meta_of, record_of};
 use arrow::array::RecordBatch;
 use coffer_repo::reuse::{self, Rules};
@@ -40,6 +40,7 @@ impl World {
         let publish = Publish { transaction_id: version, table_id: 1, schema, delete, tablets };
         let last = self.backups.last().filter(|_| self.has_boundaries);
         let boundaries = BTreeMap::from_iter(last.map(|backup| (PARTITION, vec![backup.version])));
+        let histories = Histories { boundaries, ..Histories::default() };
         for replica in &self.replicas {
             if rows_expected {
                 let mut writer = LoadWriter::begin(&replica.store, version).unwrap();
@@ -47,7 +48,7 @@ impl World {
                 writer.add(TABLET, rowset::write_file(&dir, &publish.schema, batches).unwrap());
                 writer.finish().unwrap();
             }
-            assert!(replica.store.publish_with_boundaries(&publish, &boundaries).is_empty());
+            assert!(replica.store.publish_with(&publish, &histories).is_empty());
         }
     }
 

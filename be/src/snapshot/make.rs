@@ -10,8 +10,9 @@
 //! make their tablet bad, as they do when a scan or the scrub meets them, so that it is repaired.
 
 use crate::snapshot::bundle::{self, Bundle, Size, TabletSnapshot, Writer, Written};
-use crate::snapshot::{RunId, commit};
+use crate::snapshot::{RunId, commit, deleted};
 use crate::tablet::{Disk, TabletStore};
+use crate::task::blocking;
 use crate::task::context::TaskContext;
 use coffer_proto::status::to_wire;
 use coffer_proto::v1;
@@ -35,6 +36,7 @@ const CALLS: usize = 4;
 pub async fn run(ctx: &TaskContext, work: v1::MakeSnapshot) -> Result<Output> {
     ctx.check()?;
     let v1::MakeSnapshot { job_id: job, mut tablets } = work;
+    let mut asked = tablets.clone();
     let earlier = made_before(ctx, job, &tablets).await?;
     let mut made: Vec<(u64, Size)> = earlier.values().map(|snapshot| (snapshot.tablet(), snapshot.size())).collect();
     tablets.retain(|tablet| !earlier.contains_key(&tablet.tablet_id));
@@ -65,7 +67,14 @@ pub async fn run(ctx: &TaskContext, work: v1::MakeSnapshot) -> Result<Output> {
     for (tablet, size) in &made {
         tracing::debug!(tablet, bytes = size.bytes, "a tablet is in the snapshot");
     }
-    Ok(Output::Snapshot(answer(&made, failures)))
+    asked.retain(|tablet| made.binary_search_by_key(&tablet.tablet_id, |(id, _)| *id).is_ok());
+    let reader = ctx.clone();
+    // A snapshot that cannot be checked is still a good backup.
+    let all_deleted = blocking(move || deleted::all_deleted(&reader, &asked)).await.unwrap_or_else(|error| {
+        tracing::warn!(job, %error, "cannot tell whether DELETEs left any rows in a snapshot");
+        false
+    });
+    Ok(Output::Snapshot(v1::SnapshotMade { all_deleted, ..answer(&made, failures) }))
 }
 
 fn answer(made: &[(u64, Size)], failures: Vec<v1::TabletFailure>) -> v1::SnapshotMade {
@@ -81,6 +90,7 @@ fn answer(made: &[(u64, Size)], failures: Vec<v1::TabletFailure>) -> v1::Snapsho
         rows: sum.rows,
         failures,
         sizes: made.iter().map(size).collect(),
+        all_deleted: false,
     }
 }
 

@@ -7,6 +7,7 @@
 //! ([`TabletStore::jobs`]), and the leader releases those that ended meanwhile.
 
 pub(crate) mod bundle;
+mod deleted;
 pub mod make;
 pub mod release;
 

@@ -246,9 +246,16 @@ impl Disk {
 
     /// The highest leader term written here; 0 when none is.
     pub(crate) fn leader_term(&self) -> Result<u64> {
-        let path = self.layout.leader_term();
-        let Some(text) = read_text(&path)? else { return Ok(0) };
-        text.parse().map_err(|_| Error::corrupt(format!("{} does not hold a number", path.display())))
+        read_number(&self.layout.leader_term())
+    }
+
+    /// The recovery epoch that its tablets were reconciled with; 0 before the first.
+    pub(crate) fn epoch(&self) -> Result<u64> {
+        read_number(&self.layout.epoch())
+    }
+
+    pub(crate) fn set_epoch(&self, epoch: u64) -> Result<()> {
+        fsx::write_at_any_cost(&self.layout.epoch(), epoch.to_string().as_bytes())
     }
 
     pub(crate) fn set_leader_term(&self, term: u64) -> Result<()> {
@@ -302,6 +309,12 @@ fn blames_the_disk(error: &io::Error) -> bool {
     let too_many_files = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
     !matches!(error.kind(), Interrupted | OutOfMemory | QuotaExceeded | StorageFull)
         && !error.raw_os_error().is_some_and(|code| too_many_files.contains(&code))
+}
+
+/// 0 if the file does not exist.
+fn read_number(path: &Path) -> Result<u64> {
+    let Some(text) = read_text(path)? else { return Ok(0) };
+    text.parse().map_err(|_| Error::corrupt(format!("{} does not hold a number", path.display())))
 }
 
 fn read_text(path: &Path) -> Result<Option<String>> {

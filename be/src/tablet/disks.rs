@@ -113,6 +113,7 @@ impl TabletStore {
         {
             return Err(Error::conflict(format!("it belongs to cluster {theirs}, not to {ours}")));
         }
+        self.check_epoch(disk)?;
         // Jobs may have ended without it.
         let jobs = disk.jobs()?;
         self.staging().load(disk)?;

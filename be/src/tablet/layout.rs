@@ -5,6 +5,7 @@
 //!   lock                              held while a process uses the directory
 //!   cluster_id                        the cluster this directory belongs to
 //!   leader_term                       the highest term of a leader seen here
+//!   epoch                             the recovery epoch that its tablets were reconciled with; absent before the first
 //!   data/<tablet>/meta                what the tablet is and which files it has
 //!   data/<tablet>/<name>.parquet      rows, never changed
 //!   data/<tablet>/replaced            rowsets that compaction replaced and that are kept for a while
@@ -13,6 +14,7 @@
 //!   snapshot/<job>/<tablet>/          hard links of a backup
 //!   restore/<job>/<tablet>/           tablets of a restore on their way
 //!   clone/<tablet>/                   a copy of another backend's replica, complete, on its way to data/
+//!   set_aside/<epoch>/<tablet>/       tablets with data that recovered metadata lacks; only the operator deletes them
 //!   trash/<milliseconds>-<tablet>/    dropped tablets, kept for a while; the time is that of `trash_clock`
 //!   trash_clock                       milliseconds for which a process has had the directory open
 //! ```
@@ -59,6 +61,18 @@ impl DirLayout {
     /// The file with the highest leader term.
     pub fn leader_term(&self) -> PathBuf {
         self.root.join("leader_term")
+    }
+
+    pub(crate) fn epoch(&self) -> PathBuf {
+        self.root.join("epoch")
+    }
+
+    pub(crate) fn set_aside(&self) -> PathBuf {
+        self.root.join("set_aside")
+    }
+
+    pub(crate) fn set_aside_tablet(&self, folder: u64, tablet: u64) -> PathBuf {
+        self.set_aside().join(folder.to_string()).join(tablet.to_string())
     }
 
     /// A file written now and then to see whether the disk still works.

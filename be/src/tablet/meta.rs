@@ -48,6 +48,9 @@ pub struct TabletMeta {
     /// Set if a restore made the tablet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Box<Provenance>>,
+    /// The recovery epochs that issued its versions, each with its first version, as the leader sent them with the last publish.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lineage: Vec<(u64, u64)>,
 }
 
 impl TabletMeta {
@@ -63,6 +66,7 @@ impl TabletMeta {
             deletes: Vec::new(),
             boundaries: Vec::new(),
             provenance: None,
+            lineage: Vec::new(),
         }
     }
 
@@ -352,6 +356,15 @@ mod tests {
         let bytes = meta.encode().unwrap();
         assert_eq!(&bytes[HEADER_BYTES..], stored.as_bytes());
         assert_eq!(TabletMeta::decode(&bytes).unwrap(), meta);
+    }
+
+    #[test]
+    fn a_lineage_keeps_its_stored_form() {
+        let plain = serde_json::to_string(&tablet()).unwrap();
+        let stored = format!(r#"{},"lineage":[[1800000000000000,3]]}}"#, plain.strip_suffix('}').unwrap());
+        let meta = TabletMeta { lineage: vec![(1_800_000_000_000_000, 3)], ..tablet() };
+        assert_eq!(&meta.encode().unwrap()[HEADER_BYTES..], stored.as_bytes());
+        assert_eq!(serde_json::from_str::<TabletMeta>(&stored).unwrap(), meta);
     }
 
     #[test]

@@ -47,8 +47,14 @@ pub struct PublishTablet {
     pub rows_expected: bool,
 }
 
-/// Compaction boundaries by partition.
-type Boundaries = BTreeMap<u64, Vec<u64>>;
+/// What the leader knows about the history of each partition, by its id.
+#[derive(Debug, Default)]
+pub(crate) struct Histories {
+    /// Compaction boundaries.
+    pub(crate) boundaries: BTreeMap<u64, Vec<u64>>,
+    /// See [`TabletMeta::lineage`].
+    pub(crate) lineages: BTreeMap<u64, Vec<(u64, u64)>>,
+}
 
 /// A tablet whose new meta is ready to be written.
 struct Step {
@@ -68,11 +74,12 @@ enum Planned {
 impl TabletStore {
     /// Publish. Returns the tablets that could not be; all others are durable at their version.
     pub fn publish(&self, publish: &Publish) -> Vec<(u64, Error)> {
-        self.publish_with_boundaries(publish, &Boundaries::new())
+        self.publish_with(publish, &Histories::default())
     }
 
-    /// Like [`TabletStore::publish`], and replaces the tablets' compaction boundaries.
-    pub(crate) fn publish_with_boundaries(&self, publish: &Publish, boundaries: &Boundaries) -> Vec<(u64, Error)> {
+    /// Like [`TabletStore::publish`], and replaces the tablets' compaction boundaries and lineages.
+    pub(crate) fn publish_with(&self, publish: &Publish, histories: &Histories) -> Vec<(u64, Error)> {
+        let Histories { boundaries, lineages } = histories;
         let _one_at_a_time = sync::lock(self.publishing());
         let mut failures = Vec::new();
         let mut done = Vec::new();
@@ -83,6 +90,7 @@ impl TabletStore {
                 Ok(Planned::Step(disk, mut step)) => {
                     let of_backups = boundaries.get(&tablet.partition_id).filter(|versions| !versions.is_empty());
                     step.meta.boundaries = of_backups.cloned().unwrap_or_else(|| restore_boundaries(&step.meta));
+                    step.meta.lineage = lineages.get(&tablet.partition_id).cloned().unwrap_or_default();
                     disks.entry(disk.root().to_owned()).or_insert_with(|| (disk, Vec::new())).1.push(*step);
                 }
                 Err(error) => failures.push((tablet.tablet_id, error)),

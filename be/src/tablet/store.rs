@@ -19,6 +19,7 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, ErrorKind, Result, fsx};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Instant;
 use tokio::sync::Notify;
@@ -37,6 +38,8 @@ pub struct TabletStore {
     growth: Notify,
     /// Jobs that own something on data directories that did not work for a while, not yet told.
     pub(super) returned_jobs: Mutex<BTreeSet<u64>>,
+    /// The recovery epoch of the last leader.
+    pub(super) epoch: AtomicU64,
     /// When the last look at the disks began that a failed task has made; held by the one that is under way.
     pub(crate) looking: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
@@ -70,6 +73,7 @@ impl TabletStore {
             grown: Mutex::default(),
             growth: Notify::new(),
             returned_jobs: Mutex::default(),
+            epoch: AtomicU64::new(0),
             looking: Arc::default(),
         };
         if store.cluster_id()?.is_some() {

@@ -12,7 +12,7 @@ use crate::tablet::layout::parse_trashed;
 use crate::tablet::store::TabletStore;
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -109,6 +109,13 @@ fn sweep_disk(disk: &Disk, keep: Duration) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The newest entry of each tablet in the trash.
+pub(crate) fn newest_trashed(disk: &Disk) -> HashMap<u64, PathBuf> {
+    let mut entries = trashed(disk);
+    entries.sort_unstable_by_key(|(_, time, _)| *time);
+    entries.into_iter().map(|(path, _, tablet)| (tablet, path)).collect()
 }
 
 /// Path, time and tablet of what is in the trash.

@@ -2,7 +2,7 @@
 
 use super::{blocking, changed_tablets, stat};
 use crate::limits::REPORT_TABLETS;
-use crate::tablet::{Publish, PublishTablet};
+use crate::tablet::{Histories, Publish, PublishTablet};
 use crate::task::TaskContext;
 use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
@@ -35,9 +35,11 @@ pub async fn run(ctx: &TaskContext, work: v1::PublishVersion) -> Result<Output> 
         tablets: work.tablets.iter().map(tablet).collect(),
     };
     let boundaries = work.boundaries.into_iter().map(|(partition, found)| (partition, found.versions)).collect();
+    let pairs = |found: v1::Lineage| found.branches.iter().map(|branch| (branch.epoch, branch.first_version)).collect();
+    let lineages = work.lineages.into_iter().map(|(partition, found)| (partition, pairs(found))).collect();
     let store = ctx.store.clone();
     let (failures, stats) = blocking(move || {
-        let failures = store.publish_with_boundaries(&publish, &boundaries);
+        let failures = store.publish_with(&publish, &Histories { boundaries, lineages });
         if work.missed_transaction != 0
             && let Err(error) = store.discard(&[work.missed_transaction])
         {

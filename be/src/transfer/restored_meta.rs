@@ -87,6 +87,7 @@ pub(super) fn new_meta(target: &v1::RestoreTablet, schema: Schema, record: &Tabl
         deletes: record.deletes.iter().map(deletion).collect::<Result<_>>()?,
         boundaries: Vec::new(),
         provenance: None,
+        lineage: Vec::new(),
     };
     meta.check()?;
     check_file_names(&meta)?;

@@ -309,9 +309,7 @@ impl Frontend {
             tablets: TABLETS.map(tablet).to_vec(),
             table_id: 4,
             schema: serde_json::to_string(&schema()).unwrap(),
-            delete: String::new(),
-            missed_transaction: 0,
-            boundaries: Default::default(),
+            ..Default::default()
         };
         let mut done = true;
         for backend in &self.state.replicas {

@@ -142,7 +142,13 @@ fn failures(state: &State, database: &Database) -> Vec<(Status, String)> {
     let mut found = Vec::new();
     for schedule in schedules(state, database) {
         let name = &schedule.spec.name;
-        if let Some(error) = schedule.targets.get(&database.name).and_then(|target| target.error.as_ref()) {
+        if state.ledger(schedule).is_some_and(|ledger| ledger.is_paused_by_recovery()) {
+            let resume = format!("check the data, then run RESUME BACKUP SCHEDULE `{name}`");
+            found.push((
+                Status::Warning,
+                format!("Schedule {name} is paused since the metadata was recovered; {resume}"),
+            ));
+        } else if let Some(error) = schedule.targets.get(&database.name).and_then(|target| target.error.as_ref()) {
             found.push((Status::Warning, format!("Schedule {name} failed: {}", error.message)));
         } else if schedule.paused {
             found.push((Status::Ok, format!("Schedule {name} is paused")));

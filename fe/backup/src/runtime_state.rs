@@ -237,6 +237,7 @@ impl Memory {
             self.counts.bytes += size.bytes;
             self.counts.files += size.files;
             self.counts.rows += size.rows;
+            self.counts.deleted_rows += size.deleted_rows;
         }
     }
 
@@ -343,7 +344,7 @@ mod tests {
         assert!(memory.bad.contains_key(&(T, B)) && memory.fatal.is_none());
         let mut memory = Memory::default();
         // Made twice, on two replicas, and counted once.
-        let size = Counts { bytes: 5, files: 2, rows: 1 };
+        let size = Counts { bytes: 5, files: 2, rows: 1, deleted_rows: 1 };
         for backend in [B, BackendId(2), B] {
             let sizes = BTreeMap::from([(T, size)]);
             end(&mut memory, Key::Snapshot(backend), Ok(Fact::Made { failures: Vec::new(), sizes }));

@@ -203,7 +203,7 @@ impl Scale {
     fn perform(&self, job: JobId, task: &Task) -> Fact {
         match task.key {
             Key::Snapshot(_) => {
-                let size = Counts { bytes: 1, files: 1, rows: 1 };
+                let size = Counts { bytes: 1, files: 1, rows: 1, deleted_rows: 0 };
                 Fact::Made { failures: Vec::new(), sizes: task.tablets.iter().map(|(id, _)| (*id, size)).collect() }
             }
             Key::Upload(part) => Fact::Uploaded(ManifestPart {

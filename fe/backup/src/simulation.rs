@@ -368,7 +368,10 @@ impl World {
                 let failure = |tablet| (tablet, Error::not_found(format!("tablet {tablet} is not here")));
                 Fact::Made {
                     failures: lacking.into_iter().map(failure).collect(),
-                    sizes: made.into_iter().map(|tablet| (tablet, Counts { bytes: 10, files: 1, rows: 1 })).collect(),
+                    sizes: made
+                        .into_iter()
+                        .map(|tablet| (tablet, Counts { bytes: 10, files: 1, rows: 1, deleted_rows: 0 }))
+                        .collect(),
                 }
             }
             Key::Upload(part) => Fact::Uploaded(ManifestPart {

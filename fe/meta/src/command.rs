@@ -21,11 +21,13 @@ use std::collections::BTreeMap;
 
 mod account;
 mod protection;
+mod recovery;
 mod standby;
 
 pub use crate::definition::{NewPartition, Placement};
 pub use account::AccountChange;
 pub use protection::{GlobalRestore, RestoredSchedule, VerifyChange};
+pub use recovery::{LedgerChange, RollForward, Settlement};
 
 /// A change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -38,6 +40,8 @@ pub enum Command {
     UseRules {
         rules: u32,
     },
+    /// Backends have reported their replicas after a metadata recovery.
+    Settle(Settlement),
     CreateDatabase {
         name: String,
     },
@@ -357,6 +361,7 @@ pub enum ScheduleChange {
         error: Option<String>,
         retry: bool,
     },
+    Ledger(LedgerChange),
 }
 
 /// How a backend leaves, or is replaced: it is marked, its replicas are copied to others and exchanged in the catalog
@@ -418,6 +423,13 @@ pub struct Counts {
     pub bytes: u64,
     pub files: u64,
     pub rows: u64,
+    /// The share of `rows` that DELETEs are known to have removed.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub deleted_rows: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// CREATE TABLE after all checks that need no state.

@@ -48,6 +48,7 @@ pub const RECOVERY: u32 = 10;
 /// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
 fn since(state: &State, command: &Command) -> u32 {
     match command {
+        Command::Settle(_) => RECOVERY,
         Command::Write(_) | Command::DescribeBrokerLoad { .. } => ADOPTION,
         Command::SetProperties { properties, .. } if partition_retention::limit(properties).is_some() => ADOPTION,
         Command::CreateTable(new) if is_adopted(&new.schema, &new.properties) => ADOPTION,
@@ -77,6 +78,7 @@ fn since(state: &State, command: &Command) -> u32 {
             ScheduleChange::Create(spec) if spec.verifies() => PROTECTION,
             ScheduleChange::Alter { properties, .. } if properties.contains_key(VERIFY_EVERY) => PROTECTION,
             ScheduleChange::GlobalDone { .. } => PROTECTION,
+            ScheduleChange::Ledger(_) => RECOVERY,
             _ => INCREMENTAL,
         },
         Command::CreateRepository(new) if new.properties.keys().any(|name| protects(name)) => PROTECTION,

@@ -233,6 +233,8 @@ impl State {
             brokers: _,
             repositories: _,
             schedules: _,
+            ledgers: _,
+            recovery: _,
             users: _,
             roles: _,
             transactions: _,

@@ -38,6 +38,10 @@ pub const MAX_BROKERS: usize = 1_000;
 pub const MAX_REPOSITORIES: usize = 1_000;
 /// Backup schedules of a cluster.
 pub const MAX_SCHEDULES: usize = 256;
+/// Snapshots that one schedule records as its own.
+pub const MAX_LEDGER_SNAPSHOTS: usize = 100_000;
+/// Labels that one log entry adds to or removes from those records.
+pub const MAX_LEDGER_CHANGE: usize = 5_000;
 /// Characters of an error message that a schedule records.
 pub const MAX_SCHEDULE_ERROR_CHARS: usize = 1_000;
 /// Accounts of a cluster.

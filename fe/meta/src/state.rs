@@ -5,7 +5,9 @@ use crate::catalog::backup_history::BackupHistory;
 use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
 use crate::catalog::database::Database;
 use crate::catalog::job::{BackupJob, RestoreJob};
+use crate::catalog::ledger::Ledger;
 use crate::catalog::map::Map;
+use crate::catalog::recovery::Recovery;
 use crate::catalog::recycle_bin::BinEntry;
 use crate::catalog::schedule::Schedule;
 use crate::catalog::transaction::Transaction;
@@ -45,6 +47,12 @@ pub struct State {
     /// Backup schedules by id; names are unique.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub schedules: Map<String, Schedule>,
+    /// The snapshots of each schedule, by its id. Empty before metadata rules 10.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub ledgers: Map<String, Ledger>,
+    /// The latest metadata recovery.
+    #[serde(default, skip_serializing_if = "Recovery::is_none")]
+    pub recovery: Recovery,
     /// By the key of the account: `eve`, or `eve@10.%` where the host is not any.
     pub users: BTreeMap<String, User>,
     /// By name, without those that are built in.
@@ -87,6 +95,8 @@ impl Default for State {
             brokers: BTreeMap::new(),
             repositories: BTreeMap::new(),
             schedules: Map::new(),
+            ledgers: Map::new(),
+            recovery: Recovery::default(),
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
             transactions: Map::new(),
@@ -101,6 +111,11 @@ impl Default for State {
 }
 
 impl State {
+    /// The snapshots of a schedule; `None` before metadata rules 10.
+    pub fn ledger(&self, schedule: &Schedule) -> Option<&Ledger> {
+        self.ledgers.get(&schedule.id)
+    }
+
     /// A new id.
     pub(crate) fn take_id(&mut self) -> u64 {
         let id = self.next_id;

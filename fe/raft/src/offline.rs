@@ -10,11 +10,12 @@ use crate::image;
 use crate::log::{self, LogStore, entry_of};
 use crate::snapshot;
 use crate::types::{LogId, Membership, NodeId, SnapshotMeta, Vote};
-use coffer_fe_meta::apply::apply;
+use coffer_fe_meta::apply::{apply, begin_epoch};
 use coffer_fe_meta::catalog::cluster::Frontend;
 use coffer_fe_meta::error::{Context, Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_stdx::fsx;
+use coffer_stdx::time::now_ms;
 use openraft::storage::RaftLogStorage;
 use openraft::{BasicNode, EntryPayload};
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,6 +94,7 @@ impl Offline {
             "snapshot_reaches": index(self.snapshot_reaches),
             // Of the last entry, not of the vote: who voted late may still lack what the others committed.
             "term": self.meta.last_log_id.map(|last| last.leader_id.term),
+            "recovery_epoch": self.state.recovery.epoch(),
             "voters": members.voter_ids().collect::<Vec<NodeId>>(),
             "frontends": nodes,
         })
@@ -126,7 +128,7 @@ impl Offline {
         alone(&mut self.meta, &mut self.state, id, address);
         let store = snapshot::Store::open(&self.dir.join("snapshot"))?.0;
         store.replace(&self.meta, &self.state)?;
-        let term = self.vote.map_or(0, |vote| vote.leader_id().term) + TERMS_AHEAD;
+        let term = term_after(self.vote.map_or(0, |vote| vote.leader_id().term), &self.state);
         write_log(&self.dir.join("log"), Vote::new(term, id), last)?;
         Ok((before, others))
     }
@@ -166,15 +168,19 @@ pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
     alone(&mut meta, &mut state, id, address);
     // The identity last: without it the directory is nobody's, and the import can be repeated.
     snapshot::Store::open(&dir.join("snapshot"))?.0.replace(&meta, &state)?;
-    write_log(&dir.join("log"), Vote::new(last.leader_id.term + TERMS_AHEAD, id), last)?;
+    write_log(&dir.join("log"), Vote::new(term_after(last.leader_id.term, &state), id), last)?;
     Identity::write(dir, state.cluster_id, id)?;
     drop(lock_file);
     Offline::open(dir)
 }
 
+/// The term follows the clock, like the epoch, so that a second import of one export also fences off the first.
+fn term_after(last: u64, state: &State) -> u64 {
+    (last + TERMS_AHEAD).max(state.recovery.started_ms())
+}
+
 fn alone(meta: &mut SnapshotMeta, state: &mut State, id: NodeId, address: &str) {
-    // The backends may hold versions that this state never issued.
-    state.backup_history.values_mut().for_each(|history| history.break_lineage());
+    begin_epoch(state, now_ms());
     // The others count as dropped: they are refused by name when they come.
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let (host, port) = (host.to_owned(), port.parse().unwrap_or(0));

@@ -76,6 +76,10 @@ fn create(cursor: &mut Cursor<'_>) -> Result<CreateSchedule> {
 
 fn alter(cursor: &mut Cursor<'_>) -> Result<ScheduleStatement> {
     let name = cursor.name(NAME)?;
+    if cursor.eat("ADOPT") {
+        cursor.need("SNAPSHOTS")?;
+        return Ok(ScheduleStatement::Adopt { name, like: rows::optional_like(cursor)? });
+    }
     cursor.eat("SET");
     let no_change = cursor.expected("CRON, EVERY or at least one property");
     let timing = timing(cursor)?;

@@ -84,6 +84,7 @@ async fn run_cluster(context: &Context, session: &Session, statement: ClusterSta
         ClusterStatement::ShowProc(path) if backup::coverage::is_path(&path) => {
             backup::coverage::show(context, session).await
         }
+        ClusterStatement::ShowProc(path) if cluster::recovery::is_path(&path) => cluster::recovery::show(context).await,
         ClusterStatement::ShowProc(path) => {
             from_catalog(context, session, |state, _| show::proc_path(context, session, state, &path))
         }

@@ -37,7 +37,9 @@ async fn sweep(context: &Context) -> Result<()> {
     let keep_ms = context.config.catalog_trash_expire_second.get().saturating_mul(1_000);
     let Some(upto_ms) = now_ms().checked_sub(keep_ms) else { return Ok(()) };
     let entries = context.meta.view(|state| {
-        let old = state.bin.iter().filter(|(_, entry)| entry.dropped_ms <= upto_ms);
+        // A metadata recovery restarts the clock, because the lost state may have recovered the entry.
+        let since_ms = state.recovery.started_ms();
+        let old = state.bin.iter().filter(|(_, entry)| entry.dropped_ms.max(since_ms) <= upto_ms);
         old.map(|(id, _)| *id).take(MAX_ERASED).collect::<Vec<u64>>()
     });
     if entries.is_empty() {

@@ -7,12 +7,17 @@ use crate::exec::session::Session;
 use crate::exec::variables;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_query::Caller;
+use coffer_fe_raft::Leader;
 use coffer_fe_sql::ast::Statement;
 use coffer_mysql::Column;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// The table whose rows only the session layer knows.
 const PROCESSLIST: &str = "processlist";
+
+/// How long a query waits for the leader to reconcile its backends after a metadata recovery.
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Longer texts take turns to be parsed, because a syntax tree is several hundred times as large as its text.
 const SHORT_TEXT_BYTES: usize = 4 << 10;
@@ -43,6 +48,12 @@ pub async fn query(context: &Context, session: &Session, sql: &str) -> Result<An
     if sql.to_ascii_lowercase().contains(PROCESSLIST) {
         let any = privilege::may_kill(context, session)?;
         caller.processes = context.processes.shown(session.account.as_deref(), any, true).rows;
+    }
+    let recovered = context
+        .meta
+        .view(|state| (state.recovery.epoch() > 0).then(|| state.backends.keys().copied().collect::<Vec<_>>()));
+    if let Some(backends) = recovered.filter(|_| context.meta.leader() == Leader::Here) {
+        context.backends.acquainted(&backends, RECONCILE_TIMEOUT).await;
     }
     context.engine.query(&caller, sql).await.map(Answer::Stream)
 }

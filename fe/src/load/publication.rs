@@ -71,10 +71,13 @@ impl Publication {
                         table_id: table.id.0,
                         schema: schema.clone(),
                         delete: delete.clone(),
-                        boundaries: Default::default(),
+                        ..PublishVersion::default()
                     });
                     if !boundaries.versions.is_empty() {
                         task.boundaries.entry(partition.id.0).or_insert_with(|| boundaries.clone());
+                    }
+                    if let Some(lineage) = state.recovery.lineage(partition.id) {
+                        task.lineages.entry(partition.id.0).or_insert_with(|| lineage.into());
                     }
                     task.tablets.push(PublishTablet {
                         tablet_id: tablet.id.0,

@@ -254,3 +254,91 @@ async fn an_emptied_database_keeps_its_snapshots_and_a_partial_one_is_pointed_ou
     assert!(plan.iter().any(|row| row.get("Action") == "WARNING" && row.get("Detail").contains(&whole)), "{plan:?}");
     Ok(())
 }
+
+const KEEP_ONE: &str = "CREATE BACKUP SCHEDULE s FOR DATABASE d TO r EVERY 1 DAY PROPERTIES ('keep_last' = '1')";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_pauses_the_schedule_and_its_later_snapshots_expire_only_once_adopted() -> Outcome {
+    let cluster = Cluster::builder().start().await?;
+    let mut sql = prepare(&cluster, 1).await?;
+    sql.run(KEEP_ONE).await?;
+    back_up(&cluster).await?;
+    cluster.metadata_tool("export", "old").await?;
+    cluster.until_alive().await?;
+    cluster.sql().run("INSERT INTO d.t VALUES (2, 2)").await?;
+    let only_copy = back_up(&cluster).await?;
+    assert!(cluster.metadata_tool("import", "old").await?.contains("RESUME BACKUP SCHEDULE `s`;"));
+    cluster.until_alive().await?;
+    let mut sql = cluster.sql();
+    let protection = async || anyhow::Ok(format!("{:?}", cluster.sql().table("SHOW PROC '/protection'").await?));
+    assert_eq!(idle(&cluster).await?.get("State"), "PAUSED");
+    assert!(protection().await?.contains("paused since the metadata was recovered"));
+    sql.run("RESTORE DATABASE d AS x FROM r").await?;
+    assert_eq!(sql.job_finished("SHOW RESTORE FROM x").await?.get("Label"), only_copy);
+
+    sql.run("RESUME BACKUP SCHEDULE s").await?;
+    back_up(&cluster).await?;
+    let newest = back_up(&cluster).await?;
+    assert!(!protection().await?.contains("paused"));
+    assert_eq!(snapshots(&mut sql).await?, BTreeSet::from([only_copy.clone(), newest]));
+    assert_eq!(idle(&cluster).await?.get("Unowned"), "1");
+    assert_eq!(restored_keys(&mut sql, &only_copy).await?, 2);
+
+    assert!(sql.table("ALTER BACKUP SCHEDULE s ADOPT SNAPSHOTS LIKE 'other%'").await?.is_empty());
+    assert_eq!(sql.table("ALTER BACKUP SCHEDULE s ADOPT SNAPSHOTS").await?, [[only_copy]]);
+    let newest = back_up(&cluster).await?;
+    assert_eq!(snapshots(&mut sql).await?, BTreeSet::from([newest]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_cluster_neither_expires_nor_silently_restores_the_snapshots_of_the_original() -> Outcome {
+    let cluster = Cluster::builder().start().await?;
+    prepare(&cluster, 1).await?.run(KEEP_ONE).await?;
+    back_up(&cluster).await?;
+    let while_stopped = async |script: &str| {
+        for node in ["fe-1", "be-1"].map(|name| cluster.node(name)) {
+            node.kill();
+            ensure!(std::process::Command::new("sh").args(["-c", script, "sh"]).arg(&node.data).status()?.success());
+        }
+        ["fe-1", "be-1"].iter().try_for_each(|name| cluster.node(name).start())?;
+        cluster.until_alive().await
+    };
+    while_stopped(r#"cp -a "$1" "$1.copy""#).await?;
+    cluster.sql().run("INSERT INTO d.t VALUES (2, 2)").await?;
+    cluster.sql().run("ALTER BACKUP SCHEDULE s SET ('keep_last' = '5')").await?;
+    let original = back_up(&cluster).await?;
+    while_stopped(r#"rm -r "$1" && mv "$1.copy" "$1""#).await?;
+    let refusal = cluster.sql().error("RESTORE DATABASE d AS x FROM r").await?.message;
+    assert!(refusal.contains("no record") && refusal.contains(&original), "{refusal}");
+    let own = back_up(&cluster).await?;
+    assert_eq!(snapshots(&mut cluster.sql()).await?, BTreeSet::from([original, own]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_newest_snapshot_that_has_rows_after_its_deletes() -> Outcome {
+    let cluster = Cluster::builder().start().await?;
+    let mut sql = prepare(&cluster, 1).await?;
+    sql.run(KEEP_ONE).await?;
+    back_up(&cluster).await?;
+    sql.run("INSERT INTO d.t VALUES (2, 2), (3, 3)").await?;
+    sql.run("DELETE FROM d.t WHERE k = 3").await?;
+    let last_rows = back_up(&cluster).await?;
+    sql.run("DELETE FROM d.t WHERE k >= 0").await?;
+    back_up(&cluster).await?;
+    let empty = back_up(&cluster).await?;
+    assert_eq!(snapshots(&mut sql).await?, BTreeSet::from([last_rows.clone(), empty]));
+    assert_eq!(restored_keys(&mut sql, &last_rows).await?, 2);
+
+    // Swapping in a copy leaves the live name without a schedule.
+    create_database(&mut sql, "good", 1).await?;
+    for (rename, warning) in
+        [("d RENAME bad", "'s' now backs up database 'bad'"), ("good RENAME d", "'d' has no backup")]
+    {
+        sql.run(&format!("ALTER DATABASE {rename}")).await?;
+        let warnings = format!("{:?}", sql.table("SHOW WARNINGS").await?);
+        assert!(warnings.contains(warning), "{warnings}");
+    }
+    Ok(())
+}

@@ -1,5 +1,6 @@
 //! Which snapshots of a schedule have expired. The current time is not an input, so a clock jump cannot age them.
 
+use super::ownership::owns;
 use super::timing::{seconds, to_local};
 use chrono::{DateTime, Datelike};
 use coffer_fe_meta::catalog::schedule::{Schedule, Success};
@@ -42,16 +43,19 @@ pub struct Candidate {
     has_rows: bool,
 }
 
-/// The schedule's complete and readable snapshots by the current name of their database, newest first.
+/// The complete and readable snapshots that the schedule owns, by the current name of their database, newest first.
 pub fn series(state: &State, schedule: &Schedule, listed: Vec<Listed>) -> BTreeMap<String, Vec<Candidate>> {
     let mut all: BTreeMap<String, Vec<Candidate>> = BTreeMap::new();
     for one in listed {
         let intact = one.entry.status == SnapshotStatus::Complete && one.damage.is_none();
-        let Some(summary) = one.summary.filter(|_| intact) else { continue };
-        let Some(tag) = summary.schedule.filter(|tag| tag.id == schedule.id) else { continue };
-        let current = state.databases.get(&DbId(summary.database_id)).map(|database| &database.name);
+        let Some(summary) = one.summary.filter(|summary| intact && owns(state, schedule, summary)) else { continue };
+        let Some(tag) = summary.schedule else { continue };
+        let current =
+            state.databases.get(&DbId(summary.database_id)).filter(|_| summary.cluster_id == state.cluster_id);
+        let current = current.map(|database| &database.name);
         let database = schedule.spec.database.as_ref().or(current).cloned().unwrap_or(summary.database);
-        let has_rows = summary.new_bytes + summary.reused_bytes > 0;
+        let all_deleted = state.ledger(schedule).is_some_and(|ledger| ledger.is_all_deleted(summary.id.label()));
+        let has_rows = summary.new_bytes + summary.reused_bytes > 0 && !all_deleted;
         let candidate = Candidate {
             has_rows,
             id: summary.id,

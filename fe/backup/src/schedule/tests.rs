@@ -3,13 +3,13 @@
 use super::planner::{MAX_JOBS_PER_SCHEDULE, Planner, Step, Task};
 use super::properties::{self, Options};
 use super::retention::{self, Period};
-use super::{statement, timing};
+use super::{ownership, statement, timing};
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::cluster::Access;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::schedule::{Schedule, ScheduleSpec, Selection, Success, Target, Timing};
-use coffer_fe_meta::command::{Command, NewBackup, NewRepository, Outcome, ScheduleChange};
+use coffer_fe_meta::command::{Command, LedgerChange, NewBackup, NewRepository, Outcome, ScheduleChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_meta::{feature_version, fixtures};
@@ -313,8 +313,35 @@ fn snapshot(sequence: u64, time_ms: u64) -> Listed {
     Listed { entry, summary: Some(summary), damage: None, held: false, health: Default::default() }
 }
 
+fn adopt(state: &mut State, snapshots: Vec<(String, u64)>) {
+    let change = ScheduleChange::Ledger(LedgerChange::Adopt(snapshots));
+    apply(state, &Command::Schedule { id: "id".to_owned(), change, now_ms: 0 }).into_result().unwrap();
+}
+
+#[test]
+fn only_recorded_snapshots_are_owned_and_other_clusters_need_a_pattern() {
+    let mut state = cluster(1);
+    let mut listed: Vec<Listed> = (1..6).map(|sequence| snapshot(sequence, DAY)).collect();
+    listed[2].summary.as_mut().unwrap().cluster_id = "lost".to_owned();
+    listed[3].summary.as_mut().unwrap().schedule.as_mut().unwrap().name = "s_other".to_owned();
+    listed[4].summary.as_mut().unwrap().schedule = None;
+    adopt(&mut state, vec![("1".to_owned(), 1), ("dropped".to_owned(), 9)]);
+    assert_eq!(retention::series(&state, record(&state), listed.clone())["d0"].len(), 1);
+    let adoptable = |pattern| -> Vec<u64> {
+        ownership::adoptable(&state, record(&state), &listed, pattern)
+            .into_iter()
+            .map(|(_, sequence)| sequence)
+            .collect()
+    };
+    assert_eq!([None, Some("%"), Some("3")].map(adoptable), [vec![2], vec![2, 3], vec![3]]);
+    let news = ownership::after_listing(&state, record(&state), &listed);
+    assert!(matches!(news, Some(LedgerChange::Listed { gone, .. }) if gone == ["dropped"]));
+}
+
 fn expired(listed: &[Listed], sequence: u64, policy: &[(Period, u64)], zone: &str) -> Result<Vec<u64>> {
-    let state = cluster(2);
+    let mut state = cluster(2);
+    let tags = listed.iter().filter_map(|one| one.summary.as_ref()?.schedule.as_ref());
+    adopt(&mut state, tags.filter(|tag| tag.id == "id").map(|tag| (tag.sequence.to_string(), tag.sequence)).collect());
     let series = retention::series(&state, record(&state), listed.to_vec());
     let success = Success { had_tables: true, label: sequence.to_string(), sequence, finished_ms: 0 };
     let ids = retention::expired(&series["d0"], &success, policy, zone)?;

@@ -186,7 +186,9 @@ impl Runner {
         match self.send(job, (task.key, backend), id, work).await? {
             Some(Output::Snapshot(made)) => {
                 let size = |size: &v1::TabletSize| {
-                    (TabletId(size.tablet_id), Counts { bytes: size.bytes, files: size.files, rows: size.rows })
+                    let v1::TabletSize { tablet_id, files, bytes, rows } = *size;
+                    let deleted_rows = if made.all_deleted { rows } else { 0 };
+                    (TabletId(tablet_id), Counts { bytes, files, rows, deleted_rows })
                 };
                 let mut sizes: BTreeMap<TabletId, Counts> = made.sizes.iter().map(size).collect();
                 let failures = failures(made.failures);
@@ -194,7 +196,10 @@ impl Runner {
                     && let Some(first) = first_made(task, &failures)
                 {
                     // An older build tells the sums alone.
-                    sizes.insert(first, Counts { bytes: made.bytes, files: made.files, rows: made.rows });
+                    sizes.insert(
+                        first,
+                        Counts { bytes: made.bytes, files: made.files, rows: made.rows, deleted_rows: 0 },
+                    );
                 }
                 Ok(Fact::Made { failures, sizes })
             }

@@ -1,12 +1,14 @@
 //! One `Agent.Control` stream to every backend of the catalog, while this frontend leads.
 //!
 //! The supervisor follows leadership and the catalog: it opens a link for each backend, closes the links of backends that
-//! left, and closes all when leadership ends; then every task on its way fails with `NotLeader`. A link says Hello with
+//! left, and closes all when leadership ends; then every task on its way fails with `NotLeader`. A link first waits for the
+//! backend's [admission](super::recovery). It says Hello with
 //! the addresses of all backends and this one's shares of limits (again whenever they change), waits for Registered, and
 //! then moves messages both ways. It gives up when nothing was heard for `heartbeat_timeout_ms` and dials again after a delay that doubles up to two
 //! seconds. A backend that was just added is dialled at once.
 
 use super::hub::{Event, Hub};
+use super::recovery::Admission;
 use coffer_fe_meta::catalog::cluster::{Access, Backend};
 use coffer_fe_raft::{Leadership, Meta};
 use coffer_proto::ids::{BackendId, TransactionId};
@@ -44,6 +46,7 @@ struct Common {
 
 struct Links {
     hub: Arc<Hub>,
+    admission: Arc<Admission>,
     shutdown: Shutdown,
     common: watch::Sender<Arc<Common>>,
     open: BTreeMap<BackendId, CancellationToken>,
@@ -57,6 +60,7 @@ pub(super) async fn supervise(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
     let (mut changes, mut carrying) = (hub.registry.changes(), hub.tasks.carrying());
     let mut links = Links {
         hub,
+        admission: Arc::default(),
         shutdown: shutdown.clone(),
         common: watch::Sender::default(),
         open: BTreeMap::new(),
@@ -132,11 +136,11 @@ impl Links {
             });
         }
         for backend in added {
-            self.open(backend);
+            self.open(meta, backend);
         }
     }
 
-    fn open(&mut self, backend: Backend) {
+    fn open(&mut self, meta: &Meta, backend: Backend) {
         let token = self.shutdown.token();
         self.hub.registry.add(backend.id, &backend.address());
         self.hub.tasks.open(backend.id);
@@ -144,6 +148,8 @@ impl Links {
             id: backend.id,
             address: backend.address(),
             hub: Arc::clone(&self.hub),
+            meta: meta.clone(),
+            admission: Arc::clone(&self.admission),
             common: self.common.subscribe(),
         };
         self.open.insert(backend.id, token.clone());
@@ -156,6 +162,8 @@ struct Link {
     id: BackendId,
     address: String,
     hub: Arc<Hub>,
+    meta: Meta,
+    admission: Arc<Admission>,
     common: watch::Receiver<Arc<Common>>,
 }
 
@@ -199,6 +207,8 @@ impl Link {
 
     /// Dial, register, and move messages until something breaks.
     async fn session(&mut self, registered: &mut bool) -> Result<std::convert::Infallible> {
+        let term = self.common.borrow().term;
+        self.admission.admit(&self.meta, self.id, &self.address, term).await?;
         let (down, receiver) = mpsc::channel(DOWN_MESSAGES);
         let (hello, term) = self.hello();
         // The receiver is right here.

@@ -24,6 +24,7 @@ mod hub;
 mod ping;
 mod rates;
 pub mod reconcile;
+mod recovery;
 mod redundant_replicas;
 pub mod registry;
 mod replica_locks;
@@ -33,6 +34,7 @@ pub mod tasks;
 pub use brokers::BrokerStatus;
 pub use health::Fault;
 pub use hub::Event;
+pub use recovery::{SetAsideTablet, set_aside_tablets};
 pub use registry::{BackendStatus, Coordinated, Presence, Replica, TabletSums};
 pub use replica_locks::Kept;
 

@@ -9,6 +9,7 @@ pub mod decommission;
 pub mod fixtures;
 mod holds;
 pub mod repair;
+mod sources;
 
 pub use decommission as drain;
 

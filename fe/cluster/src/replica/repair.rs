@@ -12,6 +12,7 @@
 //! Nothing of it is durable. A new leader looks again; a copy that was under way ends with the stream of its leader, and a
 //! backend puts a copy in force as a whole or not at all.
 
+use super::sources::sources;
 use crate::backends::{Backends, Replica};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
 use coffer_fe_meta::state::State;
@@ -201,18 +202,7 @@ fn faults(state: &State, replica: &dyn Fn(TabletId, BackendId) -> Replica) -> Ve
             if !found.iter().any(|(_, found)| broken(*found)) {
                 continue;
             }
-            let mut sources: Vec<(u64, BackendId)> = found
-                .iter()
-                .filter_map(|(backend, found)| match found {
-                    Replica::At(there) if *there >= version => Some((*there, *backend)),
-                    _ => None,
-                })
-                .collect();
-            sources.sort_unstable_by(|a, b| b.cmp(a));
-            let sources: Vec<BackendId> = sources.into_iter().map(|(_, backend)| backend).collect();
-            if sources.is_empty() {
-                continue;
-            }
+            let Some(sources) = sources(replica, tablet, version, state.backends.keys().copied()) else { continue };
             faults.extend(found.iter().filter(|(_, found)| broken(*found)).map(|(backend, found)| Fault {
                 place: (tablet.id, *backend),
                 table: table.id,

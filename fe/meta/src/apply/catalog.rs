@@ -137,6 +137,7 @@ pub(super) fn truncate(
             known.partitions.insert(id, made);
         }
     }
+    super::columns::forget_deletes(state, db, table)?;
     Ok(Outcome::Done)
 }
 

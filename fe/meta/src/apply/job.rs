@@ -278,6 +278,10 @@ pub(super) fn plan_sweep(state: &mut State, id: JobId, sweep: Sweep) -> Result<O
 
 /// It needs a driver again, which finds what it is about in the record.
 pub(super) fn sweep(state: &mut State, id: JobId) -> Result<Outcome> {
+    // A backup from before a metadata recovery may have finished without this state knowing.
+    if id.0 < state.recovery.epoch() {
+        return Ok(Outcome::Done);
+    }
     let job = backup_mut(state, id)?;
     if job.state != BackupState::Cancelled {
         return Err(Error::conflict(format!("job {id} is {}, not CANCELLED", job.state.name())));

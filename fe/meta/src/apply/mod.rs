@@ -17,6 +17,7 @@ mod job;
 mod legacy;
 mod partition;
 mod recover;
+mod recovery;
 mod recycle_bin;
 mod repository;
 mod restore;
@@ -31,8 +32,11 @@ mod write_guard;
 use crate::command::{Command, Outcome, RestoreStep};
 use crate::definition::Definition;
 use crate::error::Result;
+use crate::feature_version;
 use crate::state::State;
 use coffer_proto::ids::JobId;
+
+pub use recovery::begin_epoch;
 
 /// Apply one command.
 pub fn apply(state: &mut State, command: &Command) -> Outcome {
@@ -57,9 +61,10 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
     match command {
         Command::Bootstrap { cluster_id } => cluster::bootstrap(state, cluster_id),
         Command::UseRules { rules } => {
-            state.rules = state.rules.max(*rules);
+            use_rules(state, *rules);
             Ok(Outcome::Done)
         }
+        Command::Settle(settlement) => recovery::settle(state, settlement),
         Command::CreateDatabase { name } => catalog::create_database(state, name),
         Command::DropDatabase { db } => catalog::drop_database(state, *db),
         Command::CreateTable(new) => catalog::create_table(state, new),
@@ -110,6 +115,7 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
             let outcome = job::advance_backup(state, *job, (from, to), *counts, *now_ms)?;
             backup_history::after_step(state, *job);
             job::warn_backup(state, *job, passed_over);
+            counts.iter().for_each(|counts| schedule::record_rows(state, *job, counts));
             schedule::record_outcome(state, *job);
             Ok(outcome)
         }
@@ -130,6 +136,13 @@ fn change(state: &mut State, command: &Command) -> Result<Outcome> {
         Command::Define(definition) => define(state, definition),
         Command::Group(commands) => Ok(Outcome::Group(commands.iter().map(|command| apply(state, command)).collect())),
     }
+}
+
+fn use_rules(state: &mut State, rules: u32) {
+    if (state.rules + 1..=rules).contains(&feature_version::RECOVERY) {
+        schedule::open_ledgers(state);
+    }
+    state.rules = state.rules.max(rules);
 }
 
 fn cancel_job(state: &mut State, job: JobId, error: &crate::catalog::job::JobError, now_ms: u64) -> Result<Outcome> {

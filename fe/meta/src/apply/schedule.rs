@@ -2,11 +2,12 @@
 
 use super::job::create_backup;
 use crate::catalog::job::BackupState;
+use crate::catalog::ledger::Ledger;
 use crate::catalog::schedule::{
     Failure, GLOBAL, Schedule, ScheduleSpec, ScheduledRun, Success, TIME_ZONE, Target, Timing,
 };
 use crate::catalog::verify::Rotation;
-use crate::command::{NewBackup, Outcome, ScheduleChange};
+use crate::command::{Counts, LedgerChange, NewBackup, Outcome, ScheduleChange};
 use crate::error::{self, Error, Result};
 use crate::feature_version;
 use crate::limits;
@@ -21,22 +22,24 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             insert(state, id, spec, now_ms)?;
         }
         ScheduleChange::Alter { timing, properties } => alter(revise(state, id)?, timing.as_ref(), properties, now_ms),
-        ScheduleChange::Pause => {
-            let schedule = revise(state, id)?;
-            schedule.paused = true;
-            for target in schedule.targets.values_mut() {
-                target.ticket = None;
-            }
-        }
+        ScheduleChange::Pause => pause(revise(state, id)?),
         ScheduleChange::Resume => {
             let schedule = revise(state, id)?;
             if schedule.paused {
                 schedule.paused = false;
                 schedule.cursor_ms = schedule.cursor_ms.max(now_ms);
             }
+            with_ledger(state, id, |ledger| ledger.paused_by_recovery = false);
         }
         ScheduleChange::Run => queue(state, id)?,
-        ScheduleChange::Drop => state.schedules.retain(|key, _| key != id),
+        ScheduleChange::Drop => {
+            state.schedules.retain(|key, _| key != id);
+            state.ledgers.retain(|key, _| key != id);
+        }
+        ScheduleChange::Ledger(change) => {
+            known(state, id)?;
+            with_ledger(state, id, |ledger| change_ledger(ledger, change));
+        }
         ScheduleChange::Advance { revision, fire } => {
             if known(state, id)?.revision != *revision {
                 return Err(stale());
@@ -53,6 +56,7 @@ pub(super) fn change(state: &mut State, id: &str, change: &ScheduleChange, now_m
             schedule.sequence = schedule.sequence.max(*sequence);
             let success = Success { had_tables: false, label: label.clone(), sequence: *sequence, finished_ms: now_ms };
             record_success(schedule, GLOBAL, success);
+            with_ledger(state, id, |ledger| ledger.record(label, *sequence));
         }
         ScheduleChange::NotStarted { database, ticket, error, retry } => {
             let target = queued(known(state, id)?, database, *ticket)?;
@@ -107,7 +111,58 @@ pub(super) fn insert<'a>(state: &'a mut State, id: &str, spec: &ScheduleSpec, no
         verify_error: None,
     };
     state.schedules.insert(id.to_owned(), schedule);
+    if state.rules >= feature_version::RECOVERY {
+        state.ledgers.insert(id.to_owned(), Ledger::default());
+    }
     known(state, id)
+}
+
+/// Gives each schedule a ledger that inherits the snapshots it has taken so far.
+pub(super) fn open_ledgers(state: &mut State) {
+    let ledger = |schedule: &Schedule| Ledger { inherited: schedule.sequence, ..Ledger::default() };
+    state.ledgers = state.schedules.iter().map(|(id, schedule)| (id.clone(), ledger(schedule))).collect();
+}
+
+/// Does nothing before metadata rules 10.
+fn with_ledger(state: &mut State, id: &str, change: impl FnOnce(&mut Ledger)) {
+    if let Some(ledger) = state.ledgers.get_mut(&id.to_owned()) {
+        change(ledger);
+    }
+}
+
+fn change_ledger(ledger: &mut Ledger, change: &LedgerChange) {
+    match change {
+        LedgerChange::Adopt(snapshots) => {
+            snapshots.iter().for_each(|(label, sequence)| ledger.record(label, *sequence));
+            ledger.unowned = ledger.unowned.saturating_sub(snapshots.len() as u64);
+        }
+        LedgerChange::Listed { gone, unowned } => {
+            for label in gone {
+                ledger.snapshots.remove(label);
+            }
+            ledger.unowned = *unowned;
+        }
+    }
+}
+
+fn pause(schedule: &mut Schedule) {
+    schedule.paused = true;
+    for target in schedule.targets.values_mut() {
+        target.ticket = None;
+    }
+}
+
+/// Stops all that schedules would do by themselves, including pending retention and verification.
+pub(super) fn pause_for_recovery(state: &mut State) {
+    for schedule in state.schedules.values_mut() {
+        if let Some(ledger) = state.ledgers.get_mut(&schedule.id) {
+            ledger.paused_by_recovery |= !schedule.paused;
+        }
+        pause(schedule);
+        schedule.revision += 1;
+        schedule.rotation.backups = 0;
+        schedule.targets.values_mut().for_each(|target| target.retention_pending = false);
+    }
 }
 
 fn alter(schedule: &mut Schedule, timing: Option<&Timing>, properties: &BTreeMap<String, String>, now_ms: u64) {
@@ -162,10 +217,20 @@ fn start(state: &mut State, id: &str, ticket: u64, backup: &NewBackup) -> Result
     let target = queued(schedule, &database, ticket)?;
     target.ticket = None;
     target.job = Some(JobId(job));
+    with_ledger(state, id, |ledger| ledger.record(&backup.label, run.sequence));
     if let Some(record) = state.backups.get_mut(&JobId(job)) {
         record.schedule = Some(run);
     }
     Ok(Outcome::Created(job))
+}
+
+/// Records whether a scheduled backup has any row left after its DELETEs.
+pub(super) fn record_rows(state: &mut State, id: JobId, counts: &Counts) {
+    let Some(job) = state.backups.get(&id) else { return };
+    let ledger = job.schedule.as_ref().and_then(|run| state.ledgers.get_mut(&run.id));
+    if let Some(entry) = ledger.and_then(|ledger| ledger.snapshots.get_mut(&job.label)) {
+        entry.all_deleted = counts.rows > 0 && counts.deleted_rows == counts.rows;
+    }
 }
 
 /// Call after a job changed state. If a scheduled backup has just ended, its schedule records the result.

@@ -133,6 +133,13 @@ fn next_versions(
                 found.name, job.id, job.label
             )));
         }
+        if state.recovery.is_undecided(found) {
+            return Err(Error::unavailable(format!(
+                "cannot load into partition {}: a backend that it needs has not been reconciled since the metadata was recovered; \
+                 see SHOW BACKENDS",
+                found.name
+            )));
+        }
         if versions.iter().any(|(seen, _)| seen == partition) {
             return Err(Error::bug(format!("partition {partition} twice in the commit of transaction {id}")));
         }

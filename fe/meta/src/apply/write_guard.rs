@@ -61,6 +61,7 @@ fn written(state: &State, command: &Command) -> Option<DbId> {
         Command::Once { .. } | Command::Group(_) => None,
         Command::Bootstrap { .. }
         | Command::UseRules { .. }
+        | Command::Settle(_)
         | Command::CreateDatabase { .. }
         | Command::AddBackends { .. }
         | Command::DropBackends { .. }

@@ -63,6 +63,15 @@ impl BackupHistory {
         self.0.iter().filter(|past| past.repository == repository.id || past.folder == folder).cloned().collect()
     }
 
+    /// Whether this state certainly did not take a snapshot: it has no record of it, although the records of that repository
+    /// are complete for its time.
+    pub fn lacks(&self, repository: &Repository, label: &str, timestamp: &str) -> bool {
+        let folder = folder(repository);
+        let recent = self.0.iter().filter(|past| past.repository == repository.id || past.folder == folder);
+        recent.take(RECENT_BACKUPS).any(|past| past.timestamp.as_str() <= timestamp)
+            && !self.0.iter().any(|past| past.label == label && past.timestamp == timestamp)
+    }
+
     /// The version of a partition that was last backed up to each repository.
     pub fn boundaries(&self, partition: PartitionId, now_ms: u64) -> impl Iterator<Item = u64> {
         let current = self.0.iter().filter(move |past| now_ms.saturating_sub(past.finished_ms) < BOUNDARY_LIFETIME_MS);

@@ -19,6 +19,8 @@ pub const STANDBY_SNAPSHOT: &str = "standby_snapshot";
 pub const STANDBY_TIMESTAMP: &str = "standby_timestamp";
 /// Says that a cutover verified a copy of this read-only database. It is removed when the database becomes writable.
 pub(crate) const MOVED_TO: &str = "cofferctl.moved_to";
+/// Starts the property in which a migration records its last pass.
+const COPIED_PREFIX: &str = "cofferctl.copied.";
 /// `cofferctl migrate` keeps its state in properties with this prefix.
 const MIGRATION_PREFIX: &str = "cofferctl.";
 
@@ -76,6 +78,16 @@ impl Database {
     /// Whether [`STANDBY`] is set.
     pub fn is_standby(&self) -> bool {
         is_on(&self.properties, STANDBY)
+    }
+
+    /// Whether a migration has copied it to a standby.
+    pub fn is_followed(&self) -> bool {
+        self.properties.keys().any(|key| key.starts_with(COPIED_PREFIX))
+    }
+
+    /// Whether a cutover has moved it to another cluster and left it read-only.
+    pub fn has_moved(&self) -> bool {
+        self.is_read_only() && self.properties.contains_key(MOVED_TO)
     }
 
     /// Sets properties; an empty value removes one.

@@ -170,7 +170,8 @@ impl Reader {
         self.next += 1;
         self.skip = self.done;
         let Some(address) = self.spec.addresses.get(&backend) else {
-            return self.failed(Error::unavailable(format!("backend {backend} is not part of the cluster")));
+            let why = "is not part of the cluster, or not yet reconciled after a metadata recovery";
+            return self.failed(Error::unavailable(format!("backend {backend} {why}")));
         };
         match self.source.open(address, self.ticket()).await {
             Ok(open) => self.open = Some(open),

@@ -196,7 +196,8 @@ impl PinnedTable {
             table.partitions = table.partitions.values().map(listed).collect();
         }
         let holders: BTreeSet<BackendId> = table.tablets().flat_map(|(_, tablet)| tablet.replicas.clone()).collect();
-        let addresses = holders.into_iter().filter_map(|id| Some((id, state.backends.get(&id)?.address()))).collect();
+        let reconciled = holders.into_iter().filter(|id| !state.recovery.awaits(*id));
+        let addresses = reconciled.filter_map(|id| Some((id, state.backends.get(&id)?.address()))).collect();
         PinnedTable { table: Arc::new(table), addresses: Arc::new(addresses), readable, only: None, after_version: 0 }
     }
 

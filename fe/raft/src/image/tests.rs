@@ -370,6 +370,30 @@ fn images_of_rules_9_are_read() {
     assert_eq!(read_back(golden).unwrap().1, sample_of_rules_9());
 }
 
+/// The sample with what rules 10 add: a schedule's ledger, and a recovery epoch with a partition that rolled forward.
+fn sample_of_rules_10() -> State {
+    use coffer_fe_meta::command::{LedgerChange, RollForward, ScheduleChange, Settlement};
+    let mut state = sample_of_rules_6();
+    coffer_fe_meta::apply::begin_epoch(&mut state, 1_800_000_000_000);
+    let id = state.schedules.keys().next().unwrap().clone();
+    let change = ScheduleChange::Ledger(LedgerChange::Adopt(vec![("adopted".to_owned(), 7)]));
+    let partition = state.lots().next().unwrap().partition.id;
+    let forward = vec![RollForward { partition, version: 9, lineage: Default::default() }];
+    let settlement = Settlement { forward, now_ms: 30, ..Settlement::default() };
+    for command in [Command::Schedule { id, change, now_ms: 20 }, Command::Settle(settlement)] {
+        apply(&mut state, &command).into_result().unwrap();
+    }
+    state.rules = feature_version::RECOVERY;
+    state
+}
+
+#[test]
+fn images_of_rules_10_are_read() {
+    let (_, state) = read_back(include_bytes!("../golden/image-rules-10.bin")).unwrap();
+    assert_eq!(state.recovery.rolled_forward().count(), 1);
+    assert_eq!(state, sample_of_rules_10());
+}
+
 #[test]
 fn builds_that_know_no_rules_refuse_a_state_that_follows_them() {
     let ruled = State { rules: feature_version::KNOWN, ..sample() };
@@ -417,6 +441,6 @@ fn a_section_that_was_taken_out_or_put_elsewhere_is_noticed() {
 #[ignore = "writes the golden file anew, for a new version of the format"]
 fn write_golden() {
     let mut bytes = Vec::new();
-    write(&mut bytes, &meta(), &sample_of_rules_9()).unwrap();
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-9.bin"), bytes).unwrap();
+    write(&mut bytes, &meta(), &sample_of_rules_10()).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/src/golden/image-rules-10.bin"), bytes).unwrap();
 }

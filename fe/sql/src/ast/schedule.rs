@@ -10,6 +10,8 @@ pub enum ScheduleStatement {
     Create(CreateSchedule),
     /// `ALTER BACKUP SCHEDULE name [SET] [timing] [[SET] [PROPERTIES] (...)]`, with at least one change.
     Alter { name: String, timing: Option<ScheduleTiming>, properties: Properties },
+    /// `ALTER BACKUP SCHEDULE name ADOPT SNAPSHOTS [LIKE "pattern"]`.
+    Adopt { name: String, like: Option<String> },
     /// PAUSE BACKUP SCHEDULE name.
     Pause { name: String },
     /// RESUME BACKUP SCHEDULE name.
@@ -29,6 +31,7 @@ impl ScheduleStatement {
         match self {
             Self::Create(_)
             | Self::Alter { .. }
+            | Self::Adopt { .. }
             | Self::Pause { .. }
             | Self::Resume { .. }
             | Self::Run { .. }

@@ -81,6 +81,9 @@ fn alter_needs_a_change() {
 fn the_other_statements_take_a_name_or_a_filter() {
     let name = || "s".to_owned();
     parses_as("pause backup schedule s", ScheduleStatement::Pause { name: name() });
+    let like = Some("s_%".to_owned());
+    parses_as("alter backup schedule s adopt snapshots", ScheduleStatement::Adopt { name: name(), like: None });
+    parses_as("ALTER BACKUP SCHEDULE s ADOPT SNAPSHOTS LIKE 's_%'", ScheduleStatement::Adopt { name: name(), like });
     parses_as("resume backup schedule s", ScheduleStatement::Resume { name: name() });
     parses_as("RUN BACKUP SCHEDULE `s`;", ScheduleStatement::Run { name: name() });
     parses_as("drop backup schedule s", ScheduleStatement::Drop { name: name(), if_exists: false });

@@ -28,8 +28,7 @@ pub(in crate::exec) async fn rows(
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
     if (label, timestamp) == (None, None) {
-        let (open, labels) = labels_of(context, &repository).await?;
-        return repository::within_more(REPOSITORY, time_for(&labels), open.overview(None)).await.map(with_strays);
+        return all(context, &repository).await.map(with_strays);
     }
     repository::within(REPOSITORY, async {
         let open = repository::open(context, &repository).await?;
@@ -56,22 +55,18 @@ pub(in crate::exec) async fn rows(
 }
 
 /// Every label. A large repository may take long, in proportion to what it holds; one that does not answer may not.
-pub(in crate::exec) async fn all(context: &Context, repository: &catalog::Repository) -> Result<Vec<Listed>> {
-    let (open, labels) = labels_of(context, repository).await?;
-    repository::within_more(REPOSITORY, time_for(&labels), open.summaries(labels)).await
-}
-
-async fn labels_of(context: &Context, repository: &catalog::Repository) -> Result<(Repository, Vec<String>)> {
+pub(in crate::exec) async fn all(
+    context: &Context,
+    repository: &catalog::Repository,
+) -> Result<(Vec<Listed>, Vec<Stray>)> {
     let opening = async {
         let open = repository::open(context, repository).await?;
         let labels = open.labels().await?;
         Ok((open, labels))
     };
-    repository::within(REPOSITORY, opening).await
-}
-
-fn time_for(labels: &[String]) -> Duration {
-    PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX)
+    let (open, labels) = repository::within(REPOSITORY, opening).await?;
+    let more = PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
+    repository::within_more(REPOSITORY, more, open.overview(None)).await
 }
 
 /// The snapshots, followed by a row for each entry that may be one and cannot be read.

@@ -6,6 +6,7 @@ use crate::exec::context::Context;
 use crate::exec::names;
 use crate::exec::session::Session;
 use crate::load::label;
+use coffer_fe_backup::schedule::renames;
 use coffer_fe_meta::catalog::database::{READ_ONLY, STANDBY};
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::Command;
@@ -165,5 +166,5 @@ pub(in crate::exec) async fn rename_database(
     if session.database.as_deref() == Some(name) {
         session.database = Some(to.to_owned());
     }
-    Ok(Answer::ok())
+    Ok(Answer::Done(Done { warnings: renames::warnings(&state, name, to), ..Done::default() }))
 }

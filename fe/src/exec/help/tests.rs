@@ -256,7 +256,7 @@ fn topic_of_repository(statement: &RepositoryStatement) -> &'static str {
 fn topic_of_schedule(statement: &ScheduleStatement) -> &'static str {
     match statement {
         ScheduleStatement::Create(_) => "CREATE BACKUP SCHEDULE",
-        ScheduleStatement::Alter { .. } => "ALTER BACKUP SCHEDULE",
+        ScheduleStatement::Alter { .. } | ScheduleStatement::Adopt { .. } => "ALTER BACKUP SCHEDULE",
         ScheduleStatement::Pause { .. } => "PAUSE BACKUP SCHEDULE",
         ScheduleStatement::Resume { .. } => "RESUME BACKUP SCHEDULE",
         ScheduleStatement::Run { .. } => "RUN BACKUP SCHEDULE",

@@ -5,7 +5,7 @@ use crate::exec::context::Context;
 use crate::exec::session::Session;
 use crate::exec::{names, repository};
 use coffer_fe_backup::submit::restore::properties::{self, Options};
-use coffer_fe_backup::submit::restore::{as_of, choose};
+use coffer_fe_backup::submit::restore::{as_of, choose, own_history};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::lookup::job_in_the_way;
@@ -72,11 +72,10 @@ pub(super) async fn by_time<'a>(
     }
     let zone = session.variables.get("time_zone").map_or("UTC", String::as_str);
     let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
-    let all = snapshots::all(context, &repository).await?;
-    if until_ms.is_none() {
-        choose::check_dates(&all, &statement.source, coffer_stdx::time::now_ms())?;
-    }
-    let choice = choose::newest(&all, &statement.source, until_ms, &repository.name)?;
+    let (all, strays) = snapshots::all(context, &repository).await?;
+    let wanted = own_history::Wanted { repository: &repository, database: &statement.source, until_ms };
+    let choice = own_history::choose(&context.meta.view(State::clone), all, wanted, coffer_stdx::time::now_ms())?;
+    own_history::check_strays(&strays, &choice, wanted)?;
     let target = context.meta.view(|state| target(state, &statement.target, choice.id.label()))?;
     Ok(Request {
         repository,

@@ -4,7 +4,8 @@ use crate::exec::context::Context;
 use crate::exec::{backup, repository};
 use coffer_fe_backup::schedule::properties::Options;
 use coffer_fe_backup::schedule::retention::{expired, series};
-use coffer_fe_backup::schedule::{statement, timing};
+use coffer_fe_backup::schedule::{ownership, statement, timing};
+use coffer_fe_meta::catalog::cluster;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::{Command, ScheduleChange};
 use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
@@ -60,11 +61,16 @@ pub(super) async fn run(context: &Context, id: String) -> Result<bool> {
 }
 
 async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mut Report) -> Result<()> {
-    let record = state.repositories.get(&schedule.spec.repository);
-    let record = record.ok_or_else(|| Error::bug("a backup schedule has no repository"))?;
+    let record = repository_of(state, schedule)?;
     let open = repository::within(REPOSITORY, repository::open(context, record)).await?;
     let listed = list(&open, schedule).await?;
+    let news = ownership::after_listing(state, schedule, &listed);
     let ids = choose(state, schedule, listed, report)?;
+    // A listing that lacks the newest snapshot may lack others that still exist.
+    if let Some(news) = news.filter(|_| report.error.is_none()) {
+        let (id, change) = (schedule.id.clone(), ScheduleChange::Ledger(news));
+        context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
+    }
     for id in ids {
         check_unchanged(context, schedule).await?;
         // A lock can last for months, so this waits for the next run and not for a retry.
@@ -89,7 +95,12 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
     }
 }
 
-async fn list(open: &Repository, schedule: &Schedule) -> Result<Vec<Listed>> {
+pub(super) fn repository_of<'a>(state: &'a State, schedule: &Schedule) -> Result<&'a cluster::Repository> {
+    state.repositories.get(&schedule.spec.repository).ok_or_else(|| Error::bug("a backup schedule has no repository"))
+}
+
+/// The snapshots whose labels start with the schedule's name.
+pub(super) async fn list(open: &Repository, schedule: &Schedule) -> Result<Vec<Listed>> {
     let prefix = statement::label_part(&schedule.spec.name);
     let mut labels = repository::within(REPOSITORY, open.labels()).await?;
     labels.retain(|label| label.starts_with(&prefix));

@@ -6,7 +6,7 @@ use coffer_fe_meta::catalog::schedule::{GLOBAL, Schedule};
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text;
 
-const COLUMNS: [&str; 13] = [
+const COLUMNS: [&str; 14] = [
     "Name",
     "Database",
     "Repository",
@@ -20,6 +20,7 @@ const COLUMNS: [&str; 13] = [
     "TimeZone",
     "Properties",
     "CreateTime",
+    "Unowned",
 ];
 /// Errors listed in one LastError cell.
 const MAX_SHOWN_ERRORS: usize = 5;
@@ -46,6 +47,7 @@ pub(super) fn rows(state: &State) -> RowSet {
             timing::zone_of(schedule).to_owned(),
             statement::properties_text(&spec.properties),
             text::time(schedule.created_ms),
+            state.ledger(schedule).map_or(0, |ledger| ledger.unowned()).to_string(),
         ]);
     }
     set.rows.sort();

@@ -14,7 +14,7 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
 /// The top of the tree.
-const TOP: [&str; 9] = [
+const TOP: [&str; 10] = [
     "backends",
     "brokers",
     "cluster_health",
@@ -23,6 +23,7 @@ const TOP: [&str; 9] = [
     "frontends",
     "jobs",
     "protection",
+    "recovery",
     "statistic",
 ];
 

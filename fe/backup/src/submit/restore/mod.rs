@@ -7,6 +7,7 @@ pub(crate) mod compare;
 pub mod donors;
 #[cfg(test)]
 pub(crate) mod fixtures;
+pub mod own_history;
 pub mod plan;
 pub mod properties;
 pub mod readers;

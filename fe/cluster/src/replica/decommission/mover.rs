@@ -3,9 +3,10 @@
 //! A replica that is lost for good is waited for by nobody: its copy is made of the committed version, which may wait for
 //! that very replica to become visible. Whoever publishes is told that replicas were exchanged ([`Replicas::moved`]).
 
-use super::plan::{self, Move};
+use super::plan::Move;
 use crate::backends::{Kept, Replica};
 use crate::replica::context::Replicas;
+use crate::replica::sources::sources;
 use coffer_fe_meta::command::{Command, DrainChange, ReplicaSwap};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, TableId, TabletId};
@@ -234,7 +235,7 @@ fn still_to_move(
             }
             let version = lot.version_to_copy(swap.lost);
             // Without a source in reach the copy fails and says so.
-            let sources = plan::sources(look, tablet, version, state.backends.keys().copied());
+            let sources = sources(look, tablet, version, state.backends.keys().copied());
             let sources = sources.unwrap_or_else(|| tablet.replicas.clone());
             moves.push(Move { swap: ReplicaSwap { version, ..**swap }, sources });
         }
@@ -244,6 +245,7 @@ fn still_to_move(
 
 #[cfg(test)]
 mod tests {
+    use super::super::plan;
     use super::*;
     use crate::replica::context::disconnected;
     use coffer_fe_meta::command::Outcome;

@@ -5,7 +5,8 @@
 //! partitions and tables of the group, get the same new backend in one step, so that the group stays together.
 
 use crate::backends::Replica;
-use coffer_fe_meta::catalog::table::{FIRST_VERSION, Tablet};
+use crate::replica::sources::sources;
+use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::command::ReplicaSwap;
 use coffer_fe_meta::decommission::Lot;
 use coffer_fe_meta::state::State;
@@ -95,29 +96,6 @@ pub(super) fn plan(
     }
     plan.rounds.extend(rounds.into_values());
     plan
-}
-
-/// Healthy replicas of a tablet, the newest first; `None` when it takes one and there is none. Where the catalog knows of none,
-/// one that another of the `known` backends has kept is as good.
-pub(super) fn sources(
-    look: Look<'_>,
-    tablet: &Tablet,
-    version: u64,
-    known: impl Iterator<Item = BackendId>,
-) -> Option<Vec<BackendId>> {
-    if version <= FIRST_VERSION {
-        return Some(Vec::new());
-    }
-    let healthy = |backend: BackendId| match look(tablet.id, backend) {
-        Replica::At(there) if there >= version => Some((there, backend)),
-        _ => None,
-    };
-    let mut found: Vec<(u64, BackendId)> = tablet.replicas.iter().copied().filter_map(healthy).collect();
-    if found.is_empty() {
-        found = known.filter_map(healthy).collect();
-    }
-    found.sort_unstable_by(|a, b| b.cmp(a));
-    (!found.is_empty()).then(|| found.into_iter().map(|(_, backend)| backend).collect())
 }
 
 enum Bucket {

@@ -1,0 +1,70 @@
+//! The folder `extra/` of a set-aside tablet: the rows of its later loads, as files that a stream load takes.
+
+use crate::tablet::meta::{Rowset, TabletMeta};
+use coffer_rowset::{Directory, FileWriter, ReadPlan};
+use coffer_stdx::error::Context;
+use coffer_stdx::{Result, fsx};
+use coffer_table::{Past, Schema};
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+pub(super) const EXTRA: &str = "extra";
+
+/// Fills `extra/` with the rows of the versions after `version`, under file names that sort by version. `rowsets` includes the
+/// replaced ones. `catalog` is the table's schema, if it still exists.
+pub(super) fn write(
+    dir: &Path,
+    meta: &TabletMeta,
+    rowsets: &[Rowset],
+    mut version: u64,
+    catalog: Option<&Schema>,
+) -> Result<()> {
+    let extra = dir.join(EXTRA);
+    fsx::remove(&extra)?;
+    fs::create_dir(&extra).context(|| format!("create {}", extra.display()))?;
+    let renamed = renamed(&meta.schema, catalog.unwrap_or(&meta.schema));
+    while let Some(next) = following(rowsets, version) {
+        let name = |file: &str| extra.join(format!("{:010}-{file}", next.to));
+        match &renamed {
+            Some(target) if !next.files.is_empty() => {
+                let file = rewrite(dir, &meta.schema, next, target)?;
+                fsx::rename(&extra.join(&file), &name(&file))?;
+            }
+            _ => next.files.iter().try_for_each(|file| fsx::link(&dir.join(&file.name), &name(&file.name)))?,
+        }
+        version = next.to;
+    }
+    Ok(())
+}
+
+/// The rowset after a version. If none starts there, the next one is empty or an overwrite, which spans all earlier versions.
+fn following(rowsets: &[Rowset], version: u64) -> Option<&Rowset> {
+    let later = || rowsets.iter().filter(|rowset| rowset.to > version);
+    let starting = later().filter(|rowset| rowset.from == version + 1).max_by_key(|rowset| rowset.to);
+    starting.or_else(|| later().filter(|rowset| rowset.from <= version).min_by_key(|rowset| rowset.to))
+}
+
+/// The tablet's columns under the names that a load expects; `None` if its files have those names.
+fn renamed(own: &Schema, catalog: &Schema) -> Option<Schema> {
+    let mut target = Schema { past: Past::default(), ..own.clone() };
+    let mut differs = false;
+    for (column, original) in target.columns.iter_mut().zip(&own.columns) {
+        let stored = own.stored_name(&original.name);
+        let known = catalog.columns.iter().find(|known| catalog.stored_name(&known.name).eq_ignore_ascii_case(stored));
+        column.name.clone_from(&known.unwrap_or(original).name);
+        differs |= !column.name.eq_ignore_ascii_case(stored);
+    }
+    differs.then_some(target)
+}
+
+/// Returns the name of the new file in `extra/`.
+fn rewrite(dir: &Path, own: &Schema, rowset: &Rowset, target: &Schema) -> Result<String> {
+    let columns: Vec<usize> = (0..own.columns.len()).collect();
+    let plan = ReadPlan::new(Arc::new(Directory(dir.to_owned())), (own, &[]), (&columns, target.arrow()), None)?;
+    let mut writer = FileWriter::create(&dir.join(EXTRA), target)?;
+    for batch in plan.merge(std::slice::from_ref(rowset))? {
+        writer.write(&batch?)?;
+    }
+    Ok(writer.finish()?.name)
+}

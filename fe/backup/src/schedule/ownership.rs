@@ -1,0 +1,49 @@
+//! Which snapshots belong to a schedule, and which it could adopt. Pure.
+
+use coffer_fe_meta::account::pattern::like_exactly;
+use coffer_fe_meta::catalog::schedule::Schedule;
+use coffer_fe_meta::command::LedgerChange;
+use coffer_fe_meta::feature_version;
+use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
+use coffer_fe_meta::state::State;
+use coffer_repo::{Listed, SnapshotSummary};
+use std::collections::BTreeSet;
+
+/// Whether retention may expire the snapshot.
+pub(super) fn owns(state: &State, schedule: &Schedule, snapshot: &SnapshotSummary) -> bool {
+    let Some(tag) = &snapshot.schedule else { return false };
+    match state.ledger(schedule) {
+        Some(ledger) => {
+            ledger.has(snapshot.id.label(), tag.sequence) || (tag.id == schedule.id && ledger.inherits(tag.sequence))
+        }
+        None => state.rules < feature_version::RECOVERY && tag.id == schedule.id,
+    }
+}
+
+/// The labels and sequence numbers of the snapshots that a schedule of this name took of its databases, and that it does not own.
+/// Those of other clusters need a `pattern` that matches their label.
+pub fn adoptable(state: &State, schedule: &Schedule, listed: &[Listed], pattern: Option<&str>) -> Vec<(String, u64)> {
+    let adoptable = |snapshot: &SnapshotSummary| {
+        let tag = snapshot.schedule.as_ref().filter(|tag| tag.name == schedule.spec.name)?;
+        let is_covered =
+            tag.id == schedule.id || schedule.spec.database.as_ref().is_none_or(|name| *name == snapshot.database);
+        let label = snapshot.id.label();
+        let is_asked = pattern.map_or(snapshot.cluster_id == state.cluster_id, |pattern| like_exactly(pattern, label));
+        (is_covered && is_asked && !owns(state, schedule, snapshot)).then(|| (label.to_owned(), tag.sequence))
+    };
+    listed.iter().filter_map(|one| adoptable(one.summary.as_ref()?)).collect()
+}
+
+/// What a listing adds to the ledger, if anything. `state` must be older than the listing.
+pub fn after_listing(state: &State, schedule: &Schedule, listed: &[Listed]) -> Option<LedgerChange> {
+    let ledger = state.ledger(schedule)?;
+    let running = state.backups.values().filter(|job| !job.state.is_over()).map(|job| job.label.as_str());
+    let present: BTreeSet<&str> = listed.iter().map(|one| one.entry.label.as_str()).chain(running).collect();
+    let gone = ledger.labels().filter(|label| !present.contains(label)).take(MAX_LEDGER_CHANGE);
+    let gone: Vec<String> = gone.map(str::to_owned).collect();
+    // A run may have started and finished since `state`.
+    let unowned = adoptable(state, schedule, listed, None).into_iter();
+    let newest = schedule.sequence;
+    let unowned = unowned.filter(|(_, sequence)| *sequence <= newest).count() as u64;
+    (!gone.is_empty() || unowned != ledger.unowned()).then_some(LedgerChange::Listed { gone, unowned })
+}

@@ -1,0 +1,128 @@
+//! Starts a recovery epoch, and records what the leader found on the backends afterwards.
+
+use super::{cancel_job, job, schedule, transaction, use_rules};
+use crate::catalog::job::{JobError, Sweep};
+use crate::catalog::recovery::{Lineage, Recovery};
+use crate::catalog::recycle_bin::Dropped;
+use crate::catalog::table::Partition;
+use crate::catalog::transaction::TransactionState;
+use crate::command::{Outcome, RollForward, Settlement};
+use crate::error::{ErrorKind, Result};
+use crate::feature_version;
+use crate::jobs::JobRef;
+use crate::state::State;
+use coffer_ddl::properties::NEXT_ID;
+use coffer_proto::ids::{JobId, PartitionId, TransactionId};
+use std::collections::BTreeMap;
+
+/// An epoch's first id is the time in microseconds, so two imports of one export get different ids. A cluster issues far
+/// fewer than a million ids per second, and the ids stay exact in JSON until the year 2255.
+const IDS_PER_MS: u64 = 1_000;
+/// Ids that are skipped if the clock is behind the ids already issued.
+const IDS_SKIPPED: u64 = 1_000_000_000;
+
+/// Makes a state safe to use although backends and repositories may hold the results of later changes. The offline tools call
+/// it, when this frontend becomes the only one.
+pub fn begin_epoch(state: &mut State, now_ms: u64) {
+    use_rules(state, feature_version::KNOWN);
+    let by_clock = now_ms.saturating_mul(IDS_PER_MS);
+    let epoch = if by_clock > state.next_id { by_clock } else { state.next_id + IDS_SKIPPED };
+    state.next_id = epoch;
+    end_jobs(state, now_ms);
+    let writing = state.transactions.values().filter(|load| load.state == TransactionState::Prepared);
+    abort_all(state, &writing.map(|load| load.id).collect::<Vec<_>>(), now_ms);
+    schedule::pause_for_recovery(state);
+    state.backup_history.values_mut().for_each(|history| history.break_lineage());
+    let original = Lineage::default();
+    let branch = |partition: &Partition| {
+        let before = state.recovery.lineage(partition.id).unwrap_or(&original);
+        (partition.id, before.branch(partition.committed_version, epoch))
+    };
+    state.recovery = Recovery {
+        epoch,
+        started_ms: now_ms,
+        waiting: state.backends.keys().copied().collect(),
+        lineages: state.lots().map(|lot| branch(lot.partition)).collect(),
+        ..Recovery::default()
+    };
+}
+
+/// A backup may have finished after this state was saved, so none of them is cleaned up in its repository. PRUNE removes what
+/// the unfinished ones left.
+fn end_jobs(state: &mut State, now_ms: u64) {
+    let message = "the metadata was recovered while the job was running. A backup may have finished all the same, see SHOW \
+                   SNAPSHOT; otherwise submit the job again";
+    let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message: message.to_owned() };
+    for id in state.active_jobs().map(JobRef::id).collect::<Vec<JobId>>() {
+        // Refused for a restore that has switched its tables: it only has to clean up.
+        let _ = cancel_job(state, id, &error, now_ms);
+    }
+    state.backups.values_mut().for_each(|backup| backup.sweep = Sweep::Over);
+    for id in state.backups.values().filter(|backup| !backup.cleaned).map(|backup| backup.id).collect::<Vec<_>>() {
+        // Cannot fail, as the job has ended.
+        let _ = job::cleaned(state, id);
+    }
+}
+
+fn abort_all(state: &mut State, loads: &[TransactionId], now_ms: u64) {
+    for id in loads {
+        // Refused for a load that has been committed since.
+        let _ = transaction::abort(state, *id, "the metadata was recovered during the load; send it again", now_ms);
+    }
+}
+
+pub(super) fn settle(state: &mut State, settlement: &Settlement) -> Result<Outcome> {
+    let wanted: BTreeMap<PartitionId, &RollForward> =
+        settlement.forward.iter().map(|forward| (forward.partition, forward)).collect();
+    let may_move = |partition: &Partition| {
+        let forward = wanted.get(&partition.id).filter(|forward| forward.version > partition.committed_version)?;
+        state.recovery.is_undecided(partition).then_some((partition.id, *forward))
+    };
+    let moves: BTreeMap<_, _> = state.lots().filter_map(|lot| may_move(lot.partition)).collect();
+    if !moves.is_empty() || !settlement.loaded.is_empty() {
+        update_tables(state, &moves, settlement);
+    }
+    abort_all(state, &settlement.abort, settlement.now_ms);
+    state.recovery.altered.extend(&settlement.altered);
+    state.recovery.waiting.retain(|backend| !settlement.backends.contains(backend));
+    Ok(Outcome::Done)
+}
+
+/// Rolls partitions forward, and moves AUTO_INCREMENT counters past the values that later loads may have taken.
+fn update_tables(state: &mut State, moves: &BTreeMap<PartitionId, &RollForward>, settlement: &Settlement) {
+    let State { databases, bin, recovery, .. } = state;
+    let epoch = recovery.epoch;
+    let mut advance = |partition: &mut Partition| {
+        let Some(forward) = moves.get(&partition.id) else { return false };
+        if !recovery.rolled_forward.contains_key(&partition.id) {
+            recovery.rolled_forward.insert(partition.id, partition.committed_version);
+        }
+        recovery.lineages.insert(partition.id, forward.lineage.branch(forward.version, epoch));
+        (partition.committed_version, partition.visible_version) = (forward.version, forward.version);
+        partition.visible_ms = settlement.now_ms;
+        true
+    };
+    let mut tables: Vec<_> = databases.values_mut().flat_map(|database| database.tables.values_mut()).collect();
+    for entry in bin.values_mut() {
+        match &mut entry.what {
+            Dropped::Database(database) => tables.extend(database.tables.values_mut()),
+            Dropped::Table { table, .. } => tables.push(table),
+            Dropped::Partition { partition, .. } => drop(advance(partition)),
+            Dropped::View { .. } => {}
+        }
+    }
+    for table in tables {
+        for partition in table.partitions.values_mut() {
+            // The later versions may be DELETEs.
+            table.had_deletes |= advance(partition);
+        }
+        if let Some(next) = table.next_id().filter(|_| settlement.loaded.contains(&table.id)) {
+            // A counter that users have pushed beyond the clock can only be given a margin.
+            let next = if next < epoch { epoch } else { next.saturating_add(IDS_SKIPPED) };
+            table.properties.insert(NEXT_ID.to_owned(), next.to_string());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,71 @@
+//! The snapshots that a schedule may expire. A copied or rolled-back cluster has the same schedule id as the original, so
+//! the tag in a snapshot does not prove that this state took it.
+
+use crate::catalog::map::Map;
+use crate::limits;
+use serde::{Deserialize, Serialize};
+
+/// What the metadata knows about the snapshots of one schedule.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ledger {
+    /// The schedule's sequence number when metadata rules 10 took effect. Earlier snapshots were not recorded.
+    pub(crate) inherited: u64,
+    /// By label.
+    pub(crate) snapshots: Map<String, Entry>,
+    pub(crate) unowned: u64,
+    pub(crate) paused_by_recovery: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    pub(crate) sequence: u64,
+    /// DELETEs had removed every row that its files store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) all_deleted: bool,
+}
+
+impl Ledger {
+    /// Whether the schedule took or adopted the snapshot with this label and sequence number.
+    pub fn has(&self, label: &str, sequence: u64) -> bool {
+        self.entry(label).is_some_and(|entry| entry.sequence == sequence)
+    }
+
+    /// Whether the schedule issued this sequence number before it recorded its snapshots.
+    pub fn inherits(&self, sequence: u64) -> bool {
+        sequence <= self.inherited
+    }
+
+    /// Whether the snapshot is known to restore no row, although it has files.
+    pub fn is_all_deleted(&self, label: &str) -> bool {
+        self.entry(label).is_some_and(|entry| entry.all_deleted)
+    }
+
+    /// The recorded labels.
+    pub fn labels(&self) -> impl Iterator<Item = &str> {
+        self.snapshots.keys().map(String::as_str)
+    }
+
+    /// How many snapshots the last retention pass found that the schedule could adopt.
+    pub fn unowned(&self) -> u64 {
+        self.unowned
+    }
+
+    /// Whether a metadata recovery paused the schedule, and nobody has resumed it.
+    pub fn is_paused_by_recovery(&self) -> bool {
+        self.paused_by_recovery
+    }
+
+    fn entry(&self, label: &str) -> Option<&Entry> {
+        self.snapshots.get(&label.to_owned())
+    }
+
+    /// At the limit the oldest entry is dropped, and its snapshot stays until it is adopted.
+    pub(crate) fn record(&mut self, label: &str, sequence: u64) {
+        self.snapshots.insert(label.to_owned(), Entry { sequence, all_deleted: false });
+        if self.snapshots.len() > limits::MAX_LEDGER_SNAPSHOTS
+            && let Some((oldest, _)) = self.snapshots.iter().min_by_key(|(_, entry)| entry.sequence)
+        {
+            self.snapshots.remove(&oldest.clone());
+        }
+    }
+}
