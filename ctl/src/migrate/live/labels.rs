@@ -15,7 +15,7 @@ const BATCH_LABELS: usize = 5_000;
 pub(super) async fn send(link: &mut Link, standby: &Properties, backup: u64) -> Result<usize> {
     let name = &link.request.database;
     let condition = database::clause(&database::of(&[(STANDBY_OWNER, get(standby, STANDBY_OWNER))]));
-    // A source whose metadata was recovered issues earlier ids again.
+    // A source of release 0.1.0 issues earlier ids again after a metadata recovery.
     let mut after = get(standby, LABELS).parse().ok().filter(|sent| *sent < backup).unwrap_or(0);
     let mut sent = 0;
     loop {

@@ -63,6 +63,8 @@ impl Link {
                  To have it erased and replaced, run there: ALTER DATABASE `{name}` SET \
                  PROPERTIES (\"{SOURCE}\" = \"\")"
             ));
+        } else if is_on(&there, STANDBY) && is_followed(&there) && marks::went_back(&here, &there) {
+            plan.objections.push(went_back(request));
         }
         if self.claim.role == Role::Cutover && is_on(&here, STANDBY) {
             plan.objections.push("the source is itself a standby; open it first".to_owned());
@@ -116,6 +118,14 @@ impl Link {
         let carried = Carried { accounts: self.accounts.clone(), labels: true };
         left_behind::list(&mut self.source, &mut self.target, &self.request, carried).await
     }
+}
+
+pub(super) fn went_back(Request { database, from, .. }: &Request) -> String {
+    format!(
+        "{database} at {from} went back in time, as after a metadata recovery, so the standby may have the only copy of the \
+         later loads. The standby is unchanged; use --promote to continue there. To replace its data with the source's, run \
+         at the target: ALTER DATABASE `{database}` SET PROPERTIES (\"{SOURCE}\" = \"\"), and start this command again"
+    )
 }
 
 /// Whether a migration has adopted this standby since it was last opened.

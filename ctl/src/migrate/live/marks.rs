@@ -10,6 +10,9 @@ pub(super) const MIGRATION: &str = "cofferctl.migration";
 pub(super) const SOURCE: &str = "cofferctl.source";
 /// On the target: the source's labels below this position have been sent.
 pub(super) const LABELS: &str = "cofferctl.labels";
+/// On the target: the id of the last backup job that it was given. The source has the same under [`copied`], unless it was
+/// rolled back since.
+pub(super) const POSITION: &str = "cofferctl.position";
 /// On the target: what opened it, [`BY_CUTOVER`] or [`BY_PROMOTION`].
 pub(super) const OPENED: &str = "cofferctl.opened";
 pub(super) const BY_CUTOVER: &str = "cutover";
@@ -20,6 +23,25 @@ pub(super) const CUTOVER: &str = "cofferctl.cutover";
 const WAS_READ_ONLY: &str = "cofferctl.was_read_only";
 /// On the source: the migration that its cutover was committed to. The cluster removes it when the source becomes writable.
 pub(super) const MOVED_TO: &str = "cofferctl.moved_to";
+
+/// On the source: the snapshot that the target held when the cutover was committed.
+const MOVED_SNAPSHOT: &str = "cofferctl.moved_snapshot";
+
+/// Whether the target of a committed cutover has been rolled back to before its last pass.
+pub(super) fn lacks_last_pass(source: &Properties, target: &Properties) -> bool {
+    source.get(MOVED_SNAPSHOT).is_some_and(|snapshot| snapshot != get(target, STANDBY_SNAPSHOT))
+}
+
+/// The property of the source that says how far a standby has followed it.
+pub(super) fn copied(target: &Properties) -> String {
+    format!("cofferctl.copied.{}", get(target, MIGRATION))
+}
+
+/// Whether the source is in an earlier state than the one that the standby was last given.
+pub(super) fn went_back(source: &Properties, target: &Properties) -> bool {
+    let number = |text: &str| text.parse::<u64>().unwrap_or(0);
+    number(get(source, &copied(target))) < number(get(target, POSITION))
+}
 
 /// A compare-and-set of database properties. An empty value stands for a property that is not set.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,8 +107,11 @@ pub(super) fn phase(source: &Properties) -> (Phase, &str) {
 
 /// Ends a pause if there is one, and fences off the statements of earlier runs. `to` is `Ready` or `Aborted`.
 pub(super) fn resume(source: &Properties, to: Phase, run: &str) -> Change {
-    let mut change =
-        Change::new(source, &[CUTOVER, READ_ONLY], &[(CUTOVER, &to.mark(run)), (WAS_READ_ONLY, ""), (MOVED_TO, "")]);
+    let mut change = Change::new(
+        source,
+        &[CUTOVER, READ_ONLY],
+        &[(CUTOVER, &to.mark(run)), (WAS_READ_ONLY, ""), (MOVED_TO, ""), (MOVED_SNAPSHOT, "")],
+    );
     if phase(source).0 == Phase::Paused && !is_on(source, WAS_READ_ONLY) {
         change.set.insert(READ_ONLY.to_owned(), String::new());
     }
@@ -100,20 +125,27 @@ pub(super) fn pause(source: &Properties, run: &str) -> Change {
 }
 
 pub(super) fn commit(source: &Properties, target: &Properties, run: &str) -> Change {
-    let set = [(CUTOVER, &*Phase::Committed.mark(run)), (MOVED_TO, get(target, MIGRATION)), (WAS_READ_ONLY, "")];
+    let set = [
+        (CUTOVER, &*Phase::Committed.mark(run)),
+        (MOVED_TO, get(target, MIGRATION)),
+        (MOVED_SNAPSHOT, get(target, STANDBY_SNAPSHOT)),
+        (WAS_READ_ONLY, ""),
+    ];
     Change::new(source, &[CUTOVER, READ_ONLY], &set)
 }
 
 /// Makes a database the standby of a cluster. It may have been the source or the target of an earlier migration.
 pub(super) fn adopt(target: &Properties, source: &str, migration: &str) -> Change {
     let mut set = vec![(STANDBY, "true"), (MIGRATION, migration), (SOURCE, source)];
-    set.extend([READ_ONLY, STANDBY_OWNER, LABELS, OPENED, CUTOVER, WAS_READ_ONLY, MOVED_TO].map(|key| (key, "")));
-    set.extend([(STANDBY_SNAPSHOT, ""), (STANDBY_TIMESTAMP, "")]);
+    set.extend(
+        [READ_ONLY, STANDBY_OWNER, LABELS, POSITION, OPENED, CUTOVER, WAS_READ_ONLY, MOVED_TO].map(|key| (key, "")),
+    );
+    set.extend([(MOVED_SNAPSHOT, ""), (STANDBY_SNAPSHOT, ""), (STANDBY_TIMESTAMP, "")]);
     Change::new(target, &[STANDBY, MIGRATION, OPENED], &set)
 }
 
 pub(super) fn open(target: &Properties, by: &str) -> Change {
-    let set = [(STANDBY, ""), (STANDBY_OWNER, ""), (LABELS, ""), (OPENED, by)];
+    let set = [(STANDBY, ""), (STANDBY_OWNER, ""), (LABELS, ""), (POSITION, ""), (OPENED, by)];
     Change::new(target, &[STANDBY, MIGRATION, STANDBY_OWNER], &set)
 }
 

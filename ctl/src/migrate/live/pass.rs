@@ -1,10 +1,10 @@
 //! One pass: an incremental backup of the source, and a restore that makes the standby equal to it.
 
 use super::labels;
-use super::link::{Link, alter, random_id};
-use super::marks::{self, Change, LABELS, MIGRATION, Obstacle, SOURCE};
+use super::link::{Link, alter, random_id, went_back};
+use super::marks::{self, Change, LABELS, MIGRATION, Obstacle, POSITION, SOURCE};
 use crate::migrate::accounts;
-use crate::migrate::database::{self, Properties, STANDBY_OWNER, get};
+use crate::migrate::database::{self, Properties, STANDBY_OWNER, STANDBY_SNAPSHOT, get};
 use crate::migrate::plan::{Request, size};
 use crate::migrate::progress::Moved;
 use crate::migrate::side::Cluster;
@@ -50,10 +50,10 @@ impl Link {
         self.check_source(&standby).await?;
         self.latest = self.new_label(&standby);
         let backup = self.back_up().await?;
-        self.check_source(&standby).await?;
         let position = backup.number("JobId")?;
+        self.record_position(&standby, position).await?;
         let labels = labels::send(self, &standby, position).await?;
-        let restore = self.restore(get(&standby, STANDBY_OWNER)).await?;
+        let restore = self.restore(&standby).await?;
         let mut change = Change::new(&standby, &[STANDBY_OWNER], &[(LABELS, &position.to_string())]);
         change.set.extend(database::changes(&self.source.properties(&name).await?, &standby));
         alter(&mut self.target, &name, &change).await?;
@@ -79,16 +79,29 @@ impl Link {
         Ok(())
     }
 
-    /// A cluster or database that was created again must not overwrite the standby, which may be the only copy left.
-    async fn check_source(&mut self, standby: &Properties) -> Result<()> {
+    /// A source that was created again or rolled back must not overwrite the standby, which may be the only copy left.
+    async fn check_source(&mut self, standby: &Properties) -> Result<Properties> {
         let Request { database, from, .. } = &self.request;
-        if self.source.identity(database).await? == get(standby, SOURCE) {
-            return Ok(());
+        if self.source.identity(database).await? != get(standby, SOURCE) {
+            return Err(Error::invalid(format!(
+                "{database} at {from} is no longer the database that the standby follows: it or its cluster was dropped or \
+                 created again. The standby is unchanged; RECOVER the database, or use --promote"
+            )));
         }
-        Err(Error::invalid(format!(
-            "{database} at {from} is no longer the database that the standby follows: it or its cluster was dropped or \
-             created again. The standby is unchanged; RECOVER the database, or use --promote"
-        )))
+        let source = self.source.properties(database).await?;
+        if marks::went_back(&source, standby) { Err(Error::invalid(went_back(&self.request))) } else { Ok(source) }
+    }
+
+    /// Marks the source after the backup, so that any state of it with the mark has the snapshot's rows, and then the standby
+    /// before its restore.
+    async fn record_position(&mut self, standby: &Properties, position: u64) -> Result<()> {
+        let source = self.check_source(standby).await?;
+        let (name, key) = (&self.request.database, marks::copied(standby));
+        // A run that was superseded may arrive late, and must not lower the mark.
+        let mark = get(&source, &key).parse().unwrap_or(0).max(position).to_string();
+        alter(&mut self.source, name, &Change::new(&source, &[&key], &[(&key, &mark)])).await?;
+        let position = position.to_string();
+        alter(&mut self.target, name, &Change::new(standby, &[STANDBY_OWNER], &[(POSITION, &position)])).await
     }
 
     /// Becomes the standby's owner, and returns its properties.
@@ -123,14 +136,18 @@ impl Link {
         Ok(job::follow(&mut self.source.session, &show, "backup").await?.row)
     }
 
-    async fn restore(&mut self, owner: &str) -> Result<Row> {
+    async fn restore(&mut self, standby: &Properties) -> Result<Row> {
         let (name, label, repository) = (&self.request.database, &self.latest, &self.request.to_repository);
         let switches = ["mirror", "purge_replaced", "reserve_colocate", "reserve_dynamic_partition_enable"];
         let mut properties = database::of(&switches.map(|key| (key, "true")));
+        // The first pass replaces the database's own data, which goes to the recycle bin.
+        if !standby.contains_key(STANDBY_SNAPSHOT) {
+            properties.remove("purge_replaced");
+        }
         properties.extend(
             self.request.restore_properties.iter().map(|(key, value)| (key.to_ascii_lowercase(), value.clone())),
         );
-        properties.insert(STANDBY_OWNER.to_owned(), owner.to_owned());
+        properties.insert(STANDBY_OWNER.to_owned(), get(standby, STANDBY_OWNER).to_owned());
         let restore =
             format!("RESTORE SNAPSHOT `{name}`.`{label}` FROM `{repository}`{}", database::clause(&properties));
         self.target.query(&restore).await?;

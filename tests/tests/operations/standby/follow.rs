@@ -228,3 +228,50 @@ async fn a_source_database_that_is_created_again_does_not_overwrite_the_standby(
     assert_eq!(contents(&pair.target).await?, before);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_follows_a_moved_frontend_but_not_one_that_went_back() -> Outcome {
+    let pair = Pair::local().await?;
+    let mut follower = pair.follow(&[])?;
+    pair.next_pass().await?;
+    let tool = async |verb: &str| {
+        pair.source.metadata_tool(verb, "export").await?;
+        pair.source.until_alive().await
+    };
+    // A move: no pass runs between the export and the import.
+    follower.kill().await?;
+    tool("export").await?;
+    tool("import").await?;
+    let mut follower = pair.follow(&[])?;
+    carry(&pair, &["INSERT INTO shop.sales (id, day) VALUES (-1, '2024-01-01')"]).await?;
+
+    let only_copy = contents(&pair.target).await?;
+    tool("import").await?;
+    eventually("a pass is refused", LIMIT, || async {
+        let status = pair.file("status.json")?;
+        ensure!(status["error"].to_string().contains("went back in time"), "{status}");
+        Ok(())
+    })
+    .await?;
+    follower.kill().await?;
+    assert!(pair.run(&["--cutover"], 2).await?.contains("went back in time"));
+    assert!(contents(&pair.target).await? == only_copy && is_writable(&pair.source).await?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_cutover_does_not_open_a_target_that_went_back() -> Outcome {
+    let pair = Pair::local().await?;
+    let mut follower = pair.follow(&[])?;
+    pair.next_pass().await?;
+    follower.kill().await?;
+    pair.target.metadata_tool("export", "export").await?;
+    pair.target.until_alive().await?;
+    pair.source.sql().run("INSERT INTO shop.sales (id, day) VALUES (-1, '2024-01-01')").await?;
+    pair.run(&["--cutover"], 0).await?;
+    pair.target.metadata_tool("import", "export").await?;
+    pair.target.until_alive().await?;
+    assert!(pair.run(&["--cutover"], 1).await?.contains("lacks the last pass"));
+    assert!(!is_writable(&pair.target).await?);
+    Ok(())
+}

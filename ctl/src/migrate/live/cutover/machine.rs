@@ -152,6 +152,10 @@ impl Cutover {
             Ok(target) if get(target, MIGRATION) != get(source, MOVED_TO) => {
                 unfinished("the source has been cut over to another target")
             }
+            Ok(target) if is_on(target, STANDBY) && marks::lacks_last_pass(source, target) => unfinished(
+                "the target lacks the last pass of this cutover, as after a metadata recovery, so it was not opened. Import newer \
+                 metadata there, or set the source's property read_only to false and run the command again",
+            ),
             Ok(target) if is_on(target, STANDBY) => Step::Open(marks::open(target, BY_CUTOVER)),
             Ok(_) => Step::Finish(Outcome::Moved),
         }
