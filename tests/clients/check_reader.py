@@ -3,7 +3,6 @@ from datetime import datetime
 from decimal import Decimal
 
 import pyarrow as pa
-
 from read_repository import Problem, convert, key_file_passphrases
 
 PRICE = {"decimal": {"precision": 6, "scale": 2}}
