@@ -40,18 +40,18 @@ impl Client {
         // After a recovery the backend first ends its tasks and reads its set-aside tablets.
         let timeout = if self.leader.epoch == 0 { INVENTORY_TIMEOUT } else { REQUEST_TIMEOUT };
         let request = v1::InventoryRequest { leader: Some(self.leader.clone()), with_set_aside };
-        let read = async {
-            let mut parts = match self.grpc.inventory(request).await {
-                Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-                answer => answer?.into_inner(),
-            };
-            let mut inventory = Inventory::default();
-            while let Some(part) = parts.message().await? {
-                add(&mut inventory, part);
+        let open = async {
+            match self.grpc.inventory(request).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(None),
+                answer => answer.map(|answer| Some(answer.into_inner())),
             }
-            Ok(Some(inventory))
         };
-        call(&self.peer, timeout, read).await
+        let Some(mut parts) = call(&self.peer, timeout, open).await? else { return Ok(None) };
+        let mut inventory = Inventory::default();
+        while let Some(part) = call(&self.peer, REQUEST_TIMEOUT, parts.message()).await? {
+            add(&mut inventory, part);
+        }
+        Ok(Some(inventory))
     }
 
     /// Every copy, with the versions that it provides.
