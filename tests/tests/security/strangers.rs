@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 
 /// Who serves each service of `proto/proto`.
-const SERVED_BY: [(&str, &[&str]); 11] = [
+const SERVED_BY: [(&str, &[&str]); 12] = [
     ("Agent", &["be-1"]),
     ("Broker", &["broker-1"]),
     ("Files", &["be-1"]),
@@ -26,6 +26,7 @@ const SERVED_BY: [(&str, &[&str]); 11] = [
     ("OpenLoads", &["fe-1"]),
     ("Options", &["be-1", "broker-1"]),
     ("Peer", &["fe-1"]),
+    ("Recovery", &["be-1"]),
     ("Replicas", &["be-1"]),
     ("Tablets", &["be-1"]),
 ];
