@@ -70,6 +70,9 @@ fn body() -> ByteStream {
 /// Put and get objects below a location, all at once.
 #[allow(clippy::print_stdout, reason = "the figure is for people")]
 async fn stays_within_the_budget(storage: StorageSpec) -> Result<()> {
+    // Three runs at once can starve a connection beyond its keep-alive timeout on a small machine.
+    static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _alone = ALONE.lock().await;
     let dir = tempfile::tempdir()?;
     let (broker, address) = start(dir.path()).await?;
     let location = match storage.location.as_str() {
