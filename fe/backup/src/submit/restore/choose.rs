@@ -131,42 +131,9 @@ fn undecidable(unreadable: &Listed, best: Option<&SnapshotSummary>, database: &s
 
 #[cfg(test)]
 mod tests {
+    use super::super::fixtures::{good, unread, with};
     use super::*;
     use SnapshotStatus::{Complete, Contested, Incomplete};
-
-    fn unread(label: &str, ms: u64, status: SnapshotStatus) -> Listed {
-        let entry = SnapshotEntry { label: label.to_owned(), timestamp: timestamp_text(ms), status };
-        Listed {
-            entry,
-            summary: None,
-            damage: (status == Complete).then(|| Error::corrupt("damaged")),
-            held: false,
-            health: Default::default(),
-        }
-    }
-
-    fn with(label: &str, ms: u64, change: fn(&mut SnapshotSummary)) -> Listed {
-        let mut summary = SnapshotSummary {
-            id: SnapshotId::new(label, &timestamp_text(ms)).unwrap(),
-            database: "d".to_owned(),
-            database_id: 1,
-            cluster_id: "one".to_owned(),
-            backup_time_ms: ms,
-            content: Content::All,
-            incremental: false,
-            new_bytes: 0,
-            reused_bytes: 0,
-            schedule: None,
-            partial: false,
-            database_properties: Default::default(),
-        };
-        change(&mut summary);
-        Listed { summary: Some(summary), damage: None, ..unread(label, ms, Complete) }
-    }
-
-    fn good(label: &str, ms: u64) -> Listed {
-        with(label, ms, |_| ())
-    }
 
     /// The chosen label, or the error.
     fn chosen(all: &[Listed], until_ms: Option<u64>) -> String {

@@ -5,7 +5,12 @@ use coffer_fe_meta::catalog::job::RestoreTarget;
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::fixtures::table;
 use coffer_fe_schema::placement::Places;
-use coffer_repo::{FORMAT_VERSION, PartitionMeta, SnapshotMeta, TableMeta};
+use coffer_repo::SnapshotStatus::{self, Complete};
+use coffer_repo::layout::timestamp_text;
+use coffer_repo::{
+    Content, FORMAT_VERSION, Listed, PartitionMeta, SnapshotEntry, SnapshotId, SnapshotMeta, SnapshotSummary, TableMeta,
+};
+use coffer_stdx::Error;
 
 /// A table as a snapshot holds it.
 pub(crate) fn table_meta(table: &Table) -> TableMeta {
@@ -56,4 +61,41 @@ pub(crate) fn meta() -> SnapshotMeta {
         views: Vec::new(),
         pack_prefix: String::new(),
     }
+}
+
+/// A listed snapshot without a readable info.
+pub(super) fn unread(label: &str, ms: u64, status: SnapshotStatus) -> Listed {
+    let entry = SnapshotEntry { label: label.to_owned(), timestamp: timestamp_text(ms), status };
+    Listed {
+        entry,
+        summary: None,
+        damage: (status == Complete).then(|| Error::corrupt("damaged")),
+        held: false,
+        health: Default::default(),
+    }
+}
+
+/// A listed snapshot of database `d` of cluster `one`, after `change`.
+pub(super) fn with(label: &str, ms: u64, change: fn(&mut SnapshotSummary)) -> Listed {
+    let mut summary = SnapshotSummary {
+        id: SnapshotId::new(label, &timestamp_text(ms)).unwrap(),
+        database: "d".to_owned(),
+        database_id: 1,
+        cluster_id: "one".to_owned(),
+        backup_time_ms: ms,
+        content: Content::All,
+        incremental: false,
+        new_bytes: 0,
+        reused_bytes: 0,
+        schedule: None,
+        partial: false,
+        database_properties: Default::default(),
+    };
+    change(&mut summary);
+    Listed { summary: Some(summary), damage: None, ..unread(label, ms, Complete) }
+}
+
+/// The same without a change.
+pub(super) fn good(label: &str, ms: u64) -> Listed {
+    with(label, ms, |_| ())
 }

@@ -71,7 +71,15 @@ fn cluster(
 ) -> Result<Option<String>> {
     let mut seen = BTreeSet::new();
     let newest: Vec<&SnapshotSummary> = candidates.iter().copied().filter(|one| seen.insert(&one.cluster_id)).collect();
+    let database = state.find_database(wanted.database);
+    let has_moved = database.is_some_and(|database| database.has_moved());
     if newest.len() <= 1 {
+        if has_moved && newest.iter().any(|only| only.cluster_id == state.cluster_id) {
+            warnings.push(format!(
+                "database '{}' was cut over to another cluster, and the chosen snapshot has none of the writes made there",
+                wanted.database
+            ));
+        }
         return Ok(newest.first().map(|only| only.cluster_id.clone()));
     }
     let refuse = |why: &str| Err(ambiguous(state, wanted, why, &newest));
@@ -79,14 +87,12 @@ fn cluster(
         return refuse("several other clusters have backed up a database of that name");
     };
     let newer = Some(newest[0]).filter(|first| first.cluster_id != state.cluster_id);
-    if let Some(database) = state.find_database(wanted.database) {
-        if database.has_moved() {
-            return refuse("it was cut over to another cluster, so this cluster's snapshots hold a frozen copy");
-        }
-        let mirrored = database.properties.get(STANDBY_TIMESTAMP);
-        if newer.is_some() && mirrored.is_some_and(|mirrored| mirrored.as_str() > own.id.timestamp()) {
-            return refuse("it was copied from another cluster after this cluster last backed it up");
-        }
+    if has_moved {
+        return refuse("it was cut over to another cluster, so this cluster's snapshots hold a frozen copy");
+    }
+    let mirrored = database.and_then(|database| database.properties.get(STANDBY_TIMESTAMP));
+    if newer.is_some() && mirrored.is_some_and(|mirrored| mirrored.as_str() > own.id.timestamp()) {
+        return refuse("it was copied from another cluster after this cluster last backed it up");
     }
     warnings.extend(newer.map(|newer| {
         format!(
@@ -163,4 +169,39 @@ fn ambiguous(state: &State, wanted: Wanted<'_>, why: &str, candidates: &[&Snapsh
         wanted.repository.name,
         listed.join("; ")
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixtures::good;
+    use super::*;
+    use coffer_fe_meta::catalog::cluster::Access;
+    use coffer_fe_meta::catalog::database::READ_ONLY;
+    use coffer_proto::ids::RepositoryId;
+
+    #[test]
+    fn the_only_snapshots_of_a_cut_over_database_come_with_a_warning() {
+        let repository = Repository {
+            id: RepositoryId(2),
+            name: "r".to_owned(),
+            remote_name: "r".to_owned(),
+            read_only: false,
+            access: Access::Local,
+            location: "/r".to_owned(),
+            properties: Default::default(),
+            created_ms: 0,
+            limits: None,
+        };
+        let warnings = |properties: &[(&str, &str)]| {
+            let mut database = coffer_fe_meta::fixtures::database(Vec::new());
+            database.properties.extend(properties.iter().map(|(name, value)| (name.to_string(), value.to_string())));
+            let mut state = State { cluster_id: "one".to_owned(), ..State::default() };
+            state.databases.insert(database.id, database);
+            let wanted = Wanted { repository: &repository, database: "d", until_ms: None };
+            choose(&state, vec![good("a", 1_000)], wanted, 2_000).unwrap().warnings
+        };
+        assert_eq!(warnings(&[(READ_ONLY, "true")]), [""; 0]);
+        let moved = warnings(&[(READ_ONLY, "true"), ("cofferctl.moved_to", "two")]);
+        assert!(moved.len() == 1 && moved[0].contains("cut over"), "{moved:?}");
+    }
 }
