@@ -15,75 +15,46 @@
 //! Every byte read back is checked: blobs against the BLAKE3 in the manifest, parts, meta and info against the BLAKE3 in
 //! their own name, pack trailers and `__repo_info` against one inside.
 //!
-//! Modules, bottom to top: `checksum`, `layout`, `stray` | `pack`, `plan`, `body` | `manifest`, `manifest_reader` |
-//! `meta`, `info`, `ownership`, `reuse` | `crypto`, `unlock` | `repository`, `objects`, `census`, `snapshots`, `writer`, `survey` |
-//! `lease`, `intent`, `guard`, `hold`, `health`, `summary` | `references`, `base`, `commit` | `garbage`, `object_lock`, `keys`, `collector` |
-//! `removal`, `cleanup`, `prune`, `wipe` | `global`, `verify`.
+//! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `delete` | `verify`.
+//! The folders `format`, `read`, `protect`, `write` and `delete` are private; their public modules are exported here.
 
-mod base;
-pub mod body;
-mod census;
-pub mod checksum;
-mod cleanup;
-mod collector;
-mod commit;
 pub mod crypto;
-mod garbage;
-mod global;
-mod guard;
-mod health;
-mod hold;
-pub mod info;
-mod intent;
-mod keys;
-pub mod layout;
-mod lease;
-pub mod manifest;
-pub mod manifest_reader;
-pub mod meta;
-mod object_lock;
-mod objects;
-mod ownership;
-pub mod pack;
-pub mod places;
-pub mod plan;
-mod prune;
-mod references;
-mod removal;
+mod delete;
+mod format;
+mod protect;
+mod read;
 pub mod repository;
-pub mod reuse;
-pub mod snapshots;
-mod stray;
 mod summary;
-mod survey;
-mod unlock;
 pub mod verify;
-mod wipe;
-mod writer;
+mod write;
 
-pub use base::{BaseIndex, BasePart};
-pub use body::{PackBody, PackFile};
-pub use checksum::Checksum;
+pub use format::{checksum, info, layout, manifest, manifest_reader, meta, pack};
+pub use read::{places, snapshots};
+pub use write::{body, plan, reuse};
+
 pub use crypto::{Credential, KeyObject, MasterKey};
-pub use global::NewGlobalSnapshot;
-pub use health::SnapshotHealth;
-pub use info::{
+pub use delete::prune::{PruneItem, PruneReport};
+pub use delete::removal::Removed;
+pub use format::checksum::Checksum;
+pub use format::info::{
     Content, ManifestRef, MetaRef, Origin, PartitionSummary, RepositoryInfo, ScheduleTag, SnapshotInfo, TableSummary,
     Totals, ViewSummary,
 };
-pub use layout::{Layout, PackId, PackPrefix, SnapshotId};
-pub use lease::{Lease, NewSnapshot, Remover};
-pub use manifest::{DeleteRecord, FileRecord, ManifestWriter, RowsetRecord, TabletRecord, WrittenPart};
-pub use manifest_reader::ManifestReader;
-pub use meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
-pub use object_lock::probe_object_lock;
-pub use places::repositories_at;
-pub use prune::{PruneItem, PruneReport};
-pub use removal::Removed;
+pub use format::layout::{Layout, PackId, PackPrefix, SnapshotId};
+pub use format::manifest::{DeleteRecord, FileRecord, ManifestWriter, RowsetRecord, TabletRecord, WrittenPart};
+pub use format::manifest_reader::ManifestReader;
+pub use format::meta::{PartitionMeta, SnapshotMeta, TableMeta, ViewMeta, version_for};
+pub use format::stray::Stray;
+pub use protect::lease::{Lease, NewSnapshot, Remover};
+pub use protect::object_lock::probe_object_lock;
+pub use read::health::SnapshotHealth;
+pub use read::places::repositories_at;
+pub use read::snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
 pub use repository::{ObjectLock, Opened, Repository};
-pub use snapshots::{Inspected, SnapshotEntry, SnapshotStatus};
-pub use stray::Stray;
 pub use summary::{Listed, SnapshotSummary};
+pub use write::base::{BaseIndex, BasePart};
+pub use write::body::{PackBody, PackFile};
+pub use write::global::NewGlobalSnapshot;
 
 /// The version of everything written here but snapshots that need [`SNAPSHOT_VERSION`]. Readers take this and older ones,
 /// and refuse newer ones by name.

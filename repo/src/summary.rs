@@ -1,12 +1,12 @@
 //! Lists snapshots with the facts that SHOW SNAPSHOT, retention and RESTORE ... AS OF need.
 
-use crate::health::SnapshotHealth;
-use crate::info::{Content, ScheduleTag, SnapshotInfo, StoredInfo};
-use crate::layout::{SnapshotId, check_label};
-use crate::objects::unless_transient;
+use crate::format::info::{Content, ScheduleTag, SnapshotInfo, StoredInfo};
+use crate::format::layout::{SnapshotId, check_label};
+use crate::format::stray::Stray;
+use crate::read::health::SnapshotHealth;
+use crate::read::snapshots::{Folder, Inspected, SnapshotEntry, entry, infos, without_guards};
 use crate::repository::Repository;
-use crate::snapshots::{Folder, Inspected, SnapshotEntry, entry, infos, without_guards};
-use crate::stray::Stray;
+use crate::repository::objects::unless_transient;
 use coffer_stdx::{Error, ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeMap;

@@ -3,8 +3,8 @@
 use super::credential::Passphrase;
 use super::master::{KEY_BYTES, MasterKey, cipher, hex, random};
 use crate::ENCRYPTED_VERSION;
-use crate::checksum::parse_hex;
-use crate::info::parse_json;
+use crate::format::checksum::parse_hex;
+use crate::format::info::parse_json;
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use coffer_stdx::{Error, Result};
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};

@@ -1,6 +1,6 @@
 //! The master key of a repository, and everything that HKDF-SHA256 derives from it.
 
-use crate::checksum::parse_hex;
+use crate::format::checksum::parse_hex;
 use coffer_stdx::secret::MASK;
 use coffer_stdx::{Error, Result};
 use ring::aead::{AES_256_GCM, LessSafeKey, UnboundKey};

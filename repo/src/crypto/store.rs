@@ -3,7 +3,7 @@
 use super::chunk::{encrypt, plain_size, stored_size};
 use super::master::MasterKey;
 use super::reading::{Object, decrypt};
-use crate::layout::Layout;
+use crate::format::layout::Layout;
 use async_trait::async_trait;
 use coffer_stdx::{Error, Result};
 use coffer_store::lock::{LockState, LockSupport, Retention};

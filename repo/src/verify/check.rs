@@ -3,12 +3,12 @@
 use super::hasher::RangeHasher;
 use super::report::{MISSING, damage_of};
 use super::request::Depth;
-use crate::checksum::Checksum;
-use crate::health::PackDamage;
-use crate::layout::PackId;
-use crate::objects::{PARALLEL, concurrently};
-use crate::pack::{self, BlobEntry, FOOTER_BYTES, Footer, HEADER_BYTES};
+use crate::format::checksum::Checksum;
+use crate::format::layout::PackId;
+use crate::format::pack::{self, BlobEntry, FOOTER_BYTES, Footer, HEADER_BYTES};
+use crate::read::health::PackDamage;
 use crate::repository::Repository;
+use crate::repository::objects::{PARALLEL, concurrently};
 use coffer_stdx::{Error, Result};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};

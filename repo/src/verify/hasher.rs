@@ -1,7 +1,7 @@
 //! Checks the hashes of many byte ranges in one pass over an object.
 
-use crate::checksum::Checksum;
-use crate::pack::BlobEntry;
+use crate::format::checksum::Checksum;
+use crate::format::pack::BlobEntry;
 
 /// Takes an object's bytes in order, from offset 0. The ranges may overlap.
 pub(super) struct RangeHasher {

@@ -3,8 +3,8 @@
 use super::metadata::{Head, partition_names};
 use super::report::{Finding, MAX_FINDINGS};
 use super::request::Scope;
-use crate::health::PackDamage;
-use crate::layout::{PackId, SnapshotId};
+use crate::format::layout::{PackId, SnapshotId};
+use crate::read::health::PackDamage;
 use crate::repository::Repository;
 use coffer_stdx::Result;
 use futures::TryStreamExt;

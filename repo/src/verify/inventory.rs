@@ -4,11 +4,11 @@ use super::check::PackContents;
 use super::metadata::{FileUse, Head};
 use super::report::{Finding, MISSING};
 use super::request::{Depth, Request, Scope, Selection};
-use crate::checksum::Checksum;
-use crate::layout::{PackId, SnapshotId};
-use crate::pack::{BlobEntry, FOOTER_BYTES};
+use crate::format::checksum::Checksum;
+use crate::format::layout::{PackId, SnapshotId};
+use crate::format::pack::{BlobEntry, FOOTER_BYTES};
+use crate::format::stray::Stray;
 use crate::repository::Repository;
-use crate::stray::Stray;
 use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -212,7 +212,7 @@ impl Repository {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::layout::PackPrefix;
+    use crate::format::layout::PackPrefix;
 
     #[test]
     fn full_windows_together_hold_every_blob_once() {

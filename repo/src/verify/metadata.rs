@@ -2,15 +2,15 @@
 
 use super::report::{Finding, MISSING, damage_of};
 use super::request::Scope;
-use crate::census::LabelFolder;
-use crate::checksum::Checksum;
-use crate::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo};
-use crate::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, check_label, checksum_in};
-use crate::lease::Remover;
-use crate::objects::{Stat, concurrently};
-use crate::pack::BlobEntry;
+use crate::format::checksum::Checksum;
+use crate::format::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo};
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, check_label, checksum_in};
+use crate::format::pack::BlobEntry;
+use crate::format::stray::Stray;
+use crate::protect::lease::Remover;
+use crate::read::census::LabelFolder;
 use crate::repository::Repository;
-use crate::stray::Stray;
+use crate::repository::objects::{Stat, concurrently};
 use coffer_stdx::{Error, Result};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};

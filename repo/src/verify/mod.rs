@@ -19,7 +19,7 @@ mod rebuild;
 mod report;
 mod request;
 
-pub use crate::health::PackDamage;
+pub use crate::read::health::PackDamage;
 pub use check::PackContents;
 pub use conclusion::{Examiner, Stamp, Verified};
 pub use inventory::{Inventory, SelectedPack};

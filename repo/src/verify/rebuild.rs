@@ -5,13 +5,13 @@
 
 use super::check::{PackContents, footer_in};
 use super::report::damage_of;
-use crate::body::CHUNK_BYTES;
-use crate::checksum::Checksum;
 use crate::crypto::CHUNK_PLAIN_BYTES;
-use crate::health::PackDamage;
-use crate::objects::if_present;
-use crate::pack::{self, BlobEntry, FOOTER_BYTES, HEADER_BYTES, MAX_BLOBS};
+use crate::format::checksum::Checksum;
+use crate::format::pack::{self, BlobEntry, FOOTER_BYTES, HEADER_BYTES, MAX_BLOBS};
+use crate::read::health::PackDamage;
 use crate::repository::Repository;
+use crate::repository::objects::if_present;
+use crate::write::body::CHUNK_BYTES;
 use bytes::BytesMut;
 use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::hdfs::is_missing_block;

@@ -1,6 +1,6 @@
 //! What to verify.
 
-use crate::layout::PackId;
+use crate::format::layout::PackId;
 
 const MILLION: u64 = 1_000_000;
 

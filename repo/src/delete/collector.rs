@@ -1,0 +1,328 @@
+//! Mark and sweep, shared by DROP SNAPSHOT, PRUNE and the cleanup of a cancelled backup.
+//!
+//! The caller proposes [`Garbage`]. The collector takes out what snapshots and leases reference, announces the rest in a
+//! deletion [intent](crate::protect::intent), looks for references again, and deletes packs first and drop markers last. A crash
+//! leaves an intent and unreferenced objects, which the next run removes.
+
+use crate::delete::garbage::Garbage;
+use crate::delete::locked::Locked;
+use crate::format::info::SnapshotInfo;
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject};
+use crate::format::stray::Stray;
+use crate::protect::lease::{FoundLease, Remover};
+use crate::read::census::TopLevel;
+use crate::repository::Repository;
+use crate::repository::objects::{PARALLEL, Stat, concurrently, unless_transient};
+use coffer_stdx::{Error, ErrorKind, Result};
+use futures::FutureExt;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) type ObjectKey = (SnapshotId, SnapshotObject);
+
+/// The snapshot folders and leases of a repository.
+pub(crate) struct Scan {
+    pub(crate) snapshots: BTreeMap<SnapshotId, BTreeMap<SnapshotObject, Stat>>,
+    pub(crate) leases: Vec<FoundLease>,
+    pub(crate) top: TopLevel,
+    pub(crate) strays: Vec<Stray>,
+}
+
+/// What an info references.
+#[derive(Debug, Clone)]
+pub(crate) struct Root {
+    /// The jobs whose packs it uses. Unless `jobs_are_complete`, only its manifests can name the others.
+    pub(crate) jobs: Vec<PackPrefix>,
+    jobs_are_complete: bool,
+    parts: Vec<String>,
+    meta: String,
+}
+
+/// A snapshot, lease or stray whose references cannot be read.
+#[derive(Debug, Clone)]
+pub(crate) struct Unreadable {
+    pub(crate) error: Error,
+    /// It could reference any pack.
+    pub(crate) covers_all: bool,
+    is_stray: bool,
+}
+
+pub(crate) struct Collector<'a> {
+    repository: &'a Repository,
+    remover: &'a Remover,
+    /// The store's time, once known.
+    pub(crate) clock: Option<u64>,
+    /// Whether the parts beside a corrupt info stand in for it. Otherwise, or if one is corrupt, it keeps every pack.
+    pub(crate) salvages: bool,
+    /// Infos are immutable, so each is read once.
+    pub(crate) roots: BTreeMap<ObjectKey, Result<Root>>,
+    /// Infos whose packs were already taken out of the garbage.
+    marked: BTreeSet<ObjectKey>,
+    pub(crate) unreadable: BTreeMap<String, Unreadable>,
+    /// What the last sweep had to leave.
+    pub(crate) locked: Locked,
+}
+
+impl Scan {
+    fn infos(&self) -> Vec<ObjectKey> {
+        let all = self.snapshots.iter().flat_map(|(id, objects)| objects.keys().map(move |object| (id, object)));
+        let infos = all.filter(|(_, object)| object.kind == ObjectKind::Info);
+        infos.map(|(id, object)| (id.clone(), object.clone())).collect()
+    }
+
+    /// Snapshots that lack only their info and were not dropped. A copy tool may not have brought the info yet, so their parts
+    /// protect packs until the folder itself is removed.
+    fn without_info(&self) -> Vec<&SnapshotId> {
+        let lacks_info = |objects: &BTreeMap<SnapshotObject, Stat>| {
+            let has = |kind| objects.keys().any(|object| object.kind == kind);
+            has(ObjectKind::Meta) && !has(ObjectKind::Info) && !has(ObjectKind::Drop)
+        };
+        self.snapshots.iter().filter(|(_, objects)| lacks_info(objects)).map(|(id, _)| id).collect()
+    }
+}
+
+impl Root {
+    fn of(info: SnapshotInfo) -> Result<Root> {
+        let jobs = info.shared_prefixes.iter().flatten().chain([&info.pack_prefix]);
+        Ok(Root {
+            jobs: jobs.map(|job| job.parse()).collect::<Result<_>>()?,
+            jobs_are_complete: info.shared_prefixes.is_some(),
+            parts: info.manifests.into_iter().map(|part| part.name).collect(),
+            meta: info.meta.name,
+        })
+    }
+
+    pub(crate) fn names(&self, object: &SnapshotObject) -> bool {
+        let name = object.name();
+        self.meta == name || self.parts.contains(&name)
+    }
+
+    fn may_reference(&self, garbage: &Garbage) -> bool {
+        match self.jobs_are_complete {
+            true => self.jobs.iter().any(|job| garbage.has_packs_of(job)),
+            false => garbage.has_packs(),
+        }
+    }
+}
+
+impl<'a> Collector<'a> {
+    pub(crate) fn new(repository: &'a Repository, remover: &'a Remover) -> Collector<'a> {
+        let (roots, marked, unreadable, locked) = Default::default();
+        Collector { repository, remover, clock: None, salvages: true, roots, marked, unreadable, locked }
+    }
+
+    pub(crate) async fn leases(&mut self) -> Result<Vec<FoundLease>> {
+        self.repository.leases(self.remover, &mut self.clock).await
+    }
+
+    /// Lists the repository and reads the infos that are new.
+    pub(crate) async fn scan(&mut self) -> Result<Scan> {
+        let repository = self.repository;
+        // A reference moves from a lease to an info at commit, and from an info to a lease when a base is dropped. Reading
+        // the leases both before and after the infos sees it either way.
+        let (leases, top) = (self.leases().await?, repository.top_level().await?);
+        let census = repository.census(&top, "").await?;
+        let mut scan = Scan { snapshots: BTreeMap::new(), leases, top, strays: census.strays };
+        for folder in census.folders {
+            for (object, stat) in folder.objects {
+                scan.snapshots
+                    .entry(SnapshotId::new(&folder.label, &object.timestamp)?)
+                    .or_default()
+                    .insert(object, stat);
+            }
+        }
+        let mut new = scan.infos();
+        new.retain(|key| !self.roots.contains_key(key));
+        let read = |key: ObjectKey| {
+            async move {
+                let root = repository.read_listed(&key.0, &key.1).await.and_then(|stored| Root::of(stored.info));
+                Ok((key, unless_transient(root)?))
+            }
+            .boxed()
+        };
+        for (key, root) in concurrently(new, read).await? {
+            if !root.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+                self.roots.insert(key, root);
+            }
+        }
+        scan.leases.extend(self.leases().await?);
+        // An unmounted file system lists as empty.
+        repository.check_there().await?;
+        Ok(scan)
+    }
+
+    /// Prepares for a different set of garbage.
+    pub(crate) fn reset(&mut self) {
+        self.marked.clear();
+        self.unreadable.clear();
+    }
+
+    /// Takes everything that `scan` references out of `garbage`.
+    pub(crate) async fn mark(&mut self, scan: &Scan, garbage: &mut Garbage) -> Result<()> {
+        for stray in &scan.strays {
+            garbage.keep_all_packs();
+            let unreadable = Unreadable { error: Error::invalid(&*stray.problem), covers_all: true, is_stray: true };
+            self.unreadable.insert(format!("'{}'", stray.path), unreadable);
+        }
+        let mut infos = scan.infos();
+        infos.retain(|key| !self.marked.contains(key));
+        // The newest snapshots reference most packs, and a snapshot that cannot reference the rest is not read.
+        infos.sort_by(|a, b| b.0.timestamp().cmp(a.0.timestamp()));
+        let mut parts = Vec::new();
+        for key in infos {
+            match self.roots.get(&key).cloned() {
+                None => continue,
+                Some(Ok(root)) => {
+                    garbage.keep_objects(&key.0, |found| root.names(&found.object));
+                    for job in &root.jobs {
+                        garbage.folders.remove(job);
+                    }
+                    if root.may_reference(garbage) {
+                        parts.extend(root.parts.into_iter().map(|part| (key.clone(), part)));
+                    }
+                }
+                Some(Err(error)) => {
+                    garbage.keep_objects(&key.0, |_| true);
+                    match self.salvages && error.kind() == ErrorKind::Corrupt {
+                        // The parts of a renamed snapshot are as unreadable as its info.
+                        true if self.mark_folder(scan, &key.0, garbage).await? => {}
+                        _ => self.block(format!("snapshot {}", key.0), error, None, garbage),
+                    }
+                }
+            }
+            self.marked.insert(key);
+            if parts.len() >= PARALLEL {
+                self.mark_parts(std::mem::take(&mut parts), garbage).await?;
+            }
+        }
+        self.mark_parts(parts, garbage).await?;
+        for snapshot in scan.without_info() {
+            self.mark_folder(scan, snapshot, garbage).await?;
+        }
+        self.mark_leases(scan, garbage).await
+    }
+
+    async fn mark_parts(&mut self, parts: Vec<(ObjectKey, String)>, garbage: &mut Garbage) -> Result<()> {
+        let repository = self.repository;
+        let read = |(key, part): (ObjectKey, String)| {
+            async move {
+                let packs = repository.evidence_of_part(&key.0, &part).await.map(|evidence| evidence.packs);
+                Ok((key, unless_transient(packs)?))
+            }
+            .boxed()
+        };
+        for (key, packs) in concurrently(parts, read).await? {
+            match packs {
+                Ok(packs) => packs.iter().for_each(|pack| garbage.keep_pack(pack)),
+                // The snapshot was dropped meanwhile.
+                Err(_) if !repository.exists(&repository.layout.path_of(&key.0, &key.1)).await? => {
+                    self.marked.remove(&key);
+                }
+                Err(error) => {
+                    let root = self.roots.get(&key).and_then(|root| root.as_ref().ok());
+                    let jobs = root.filter(|root| root.jobs_are_complete).map(|root| root.jobs.clone());
+                    self.block(format!("snapshot {}", key.0), error, jobs, garbage);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn mark_leases(&mut self, scan: &Scan, garbage: &mut Garbage) -> Result<()> {
+        let mut leased = BTreeSet::new();
+        for found in &scan.leases {
+            match &found.content {
+                _ if found.remaining_ms == 0 => {}
+                Ok(lease) => {
+                    if let Some(new) = &lease.writes {
+                        garbage.keep_packs_of(&new.pack_prefix);
+                        garbage.keep_objects(&new.snapshot, |found| found.jobs.contains(&new.pack_prefix));
+                        leased.insert(&new.snapshot);
+                    }
+                    for snapshot in &lease.reads {
+                        garbage.keep_objects(snapshot, |_| true);
+                        leased.insert(snapshot);
+                    }
+                }
+                Err(error) => self.block(format!("lease '{}'", found.path), error.clone(), None, garbage),
+            }
+        }
+        for snapshot in leased {
+            self.mark_folder(scan, snapshot, garbage).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the packs of the intact manifest parts that stay in a snapshot's folder, whether or not an info names them.
+    /// Returns false if it met a corrupt part.
+    pub(crate) async fn mark_folder(&mut self, scan: &Scan, id: &SnapshotId, garbage: &mut Garbage) -> Result<bool> {
+        let Some(objects) = scan.snapshots.get(id) else { return Ok(true) };
+        let mut is_intact = true;
+        for object in objects.keys() {
+            if !object.is_part() || !garbage.has_packs() || garbage.has_object(id, object) {
+                continue;
+            }
+            match unless_transient(self.repository.evidence_of_part(id, &object.name()).await)? {
+                Ok(evidence) => evidence.packs.iter().for_each(|pack| garbage.keep_pack(pack)),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) if error.kind() == ErrorKind::Corrupt => is_intact = false,
+                Err(error) => self.block(format!("snapshot {id}"), error, None, garbage),
+            }
+        }
+        Ok(is_intact)
+    }
+
+    /// Keeps the packs of `jobs`, or all packs, because `subject` cannot be read.
+    fn block(&mut self, subject: String, error: Error, jobs: Option<Vec<PackPrefix>>, garbage: &mut Garbage) {
+        match &jobs {
+            Some(jobs) => jobs.iter().for_each(|job| garbage.keep_packs_of(job)),
+            None => garbage.keep_all_packs(),
+        }
+        self.unreadable.insert(subject, Unreadable { error, covers_all: jobs.is_none(), is_stray: false });
+    }
+
+    /// Explains what was kept for lack of readable references.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let explain = |(subject, Unreadable { error, covers_all, is_stray }): (&String, &Unreadable)| {
+            let kept = if *covers_all { "all packs were kept" } else { "the packs that it may use were kept" };
+            let advice = if *is_stray { "" } else { ". Make it readable or drop it" };
+            format!("Cannot read the references of {subject}, so {kept}: {error}{advice}, then run PRUNE REPOSITORY")
+        };
+        self.unreadable.iter().map(explain).collect()
+    }
+
+    /// Deletes `garbage`, which was marked once already. Afterwards it holds what was deleted.
+    pub(crate) async fn sweep(&mut self, garbage: &mut Garbage) -> Result<()> {
+        let (repository, layout) = (self.repository, &self.repository.layout);
+        self.locked = repository.keep_locked(garbage, &mut self.clock).await?;
+        let mut intents = Vec::new();
+        if let Err(error) = self.confirm(garbage, &mut intents).await {
+            // No delete was sent, so the intents can be withdrawn.
+            repository.delete_all(intents).await?;
+            return Err(error);
+        }
+        let confirmed = garbage.intent(layout);
+        let delete_folder = |job: PackPrefix| repository.delete(layout.job_packs(&job), true).boxed();
+        concurrently(Vec::from_iter(confirmed.pack_prefixes), delete_folder).await?;
+        let packs = confirmed.packs.iter().map(|pack| layout.pack(pack)).collect();
+        repository.delete_all(packs).await?;
+        repository.delete_all(Vec::from_iter(confirmed.objects)).await?;
+        repository.delete_all(intents).await?;
+        repository.remove_spent_intents(self.clock).await?;
+        for snapshot in garbage.objects.keys() {
+            repository.remove_unused_guard(snapshot).await?;
+        }
+        repository.delete_all(garbage.paths(layout, |kind| kind == ObjectKind::Drop)).await?;
+        repository.remove_emptied_links(garbage.objects.keys().map(SnapshotId::label).collect()).await?;
+        // Deletes on an unmounted file system appear to succeed.
+        repository.check_there().await
+    }
+
+    async fn confirm(&mut self, garbage: &mut Garbage, intents: &mut Vec<String>) -> Result<()> {
+        self.repository.announce(garbage.intent(&self.repository.layout), intents).await?;
+        if intents.is_empty() {
+            return Ok(());
+        }
+        let scan = self.scan().await?;
+        self.mark(&scan, garbage).await
+    }
+}

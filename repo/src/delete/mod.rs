@@ -1,0 +1,9 @@
+//! Deletes snapshots, unreferenced objects and whole repositories.
+
+pub(crate) mod cleanup;
+mod collector;
+mod garbage;
+mod locked;
+pub(crate) mod prune;
+pub(crate) mod removal;
+pub(crate) mod wipe;

@@ -1,0 +1,106 @@
+//! Decides which objects belong to jobs that are over, and why the others stay. Pure.
+
+use super::report::{Reason, Tally};
+use crate::delete::collector::{Collector, Scan};
+use crate::delete::garbage::{Garbage, GarbageObject};
+use crate::format::layout::{Layout, ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
+use crate::protect::intent::ABANDONED_MS;
+use crate::repository::objects::{Packs, Stat};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A manifest part, meta or drop marker that no info names.
+pub(super) struct Orphan {
+    pub(super) snapshot: SnapshotId,
+    pub(super) object: SnapshotObject,
+    pub(super) stat: Stat,
+    pub(super) jobs: BTreeSet<PackPrefix>,
+    /// Other jobs whose packs it references.
+    pub(super) shared: BTreeSet<PackPrefix>,
+    /// The objects that a drop marker lists.
+    pub(super) names: BTreeSet<String>,
+}
+
+/// What is known about the jobs that wrote to the repository.
+#[derive(Default)]
+pub(super) struct Jobs {
+    committed: BTreeSet<PackPrefix>,
+    expired: BTreeSet<PackPrefix>,
+    /// With the holder of the lease.
+    running: BTreeMap<PackPrefix, String>,
+    recently_active: BTreeSet<PackPrefix>,
+    /// Writes at or after this time are recent.
+    cutoff_ms: u64,
+}
+
+impl Jobs {
+    pub(super) fn new(collector: &Collector<'_>, scan: &Scan, packs: &Packs, orphans: &[Orphan], now_ms: u64) -> Jobs {
+        let mut jobs = Jobs { cutoff_ms: now_ms.saturating_sub(ABANDONED_MS), ..Jobs::default() };
+        jobs.committed.extend(collector.roots.values().flatten().flat_map(|root| &root.jobs));
+        for found in &scan.leases {
+            let Ok(lease) = &found.content else { continue };
+            let Some(new) = &lease.writes else { continue };
+            if found.remaining_ms == 0 {
+                jobs.expired.insert(new.pack_prefix);
+            } else {
+                jobs.running.insert(new.pack_prefix, lease.holder.clone());
+            }
+        }
+        for orphan in orphans {
+            jobs.committed.extend(&orphan.shared);
+            if orphan.object.kind == ObjectKind::Drop {
+                jobs.committed.extend(&orphan.jobs);
+            } else if orphan.stat.modified_ms >= jobs.cutoff_ms {
+                jobs.recently_active.extend(&orphan.jobs);
+            }
+        }
+        let recent = packs.iter().filter(|(_, stat)| stat.modified_ms >= jobs.cutoff_ms);
+        jobs.recently_active.extend(recent.map(|(pack, _)| pack.prefix()));
+        jobs
+    }
+
+    fn reason_to_keep(&self, job: &PackPrefix) -> Option<Reason> {
+        if let Some(holder) = self.running.get(job) {
+            return Some(Reason::Leased { holder: holder.clone() });
+        }
+        let is_over = self.committed.contains(job) || self.expired.contains(job) || !self.recently_active.contains(job);
+        (!is_over).then_some(Reason::Recent)
+    }
+}
+
+/// The objects of jobs that are over. The others are added to `kept`. Pure.
+pub(super) fn candidates(
+    layout: &Layout,
+    jobs: &Jobs,
+    packs: Packs,
+    orphans: &[Orphan],
+    holds: &BTreeSet<SnapshotId>,
+    kept: &mut Tally,
+) -> Garbage {
+    let mut garbage = Garbage { packs, ..Garbage::default() };
+    garbage.packs.retain(|pack, stat| {
+        let reason = jobs.reason_to_keep(&pack.prefix());
+        reason.map(|reason| kept.add(layout.job_packs(&pack.prefix()), reason, stat.bytes)).is_none()
+    });
+    garbage.folders = garbage.packs.keys().map(PackId::prefix).chain(jobs.expired.iter().copied()).collect();
+    let dropped: BTreeSet<(&SnapshotId, &String)> =
+        orphans.iter().flat_map(|orphan| orphan.names.iter().map(|name| (&orphan.snapshot, name))).collect();
+    for Orphan { snapshot, object, stat, jobs: writers, .. } in orphans {
+        let is_dropped = object.kind == ObjectKind::Drop || dropped.contains(&(snapshot, &object.name()));
+        let reason = if holds.contains(snapshot) {
+            Some(Reason::Held)
+        } else if writers.is_empty() {
+            (!is_dropped && stat.modified_ms >= jobs.cutoff_ms).then_some(Reason::Recent)
+        } else {
+            writers.iter().find_map(|job| jobs.reason_to_keep(job))
+        };
+        if let Some(reason) = reason {
+            kept.add(layout.snapshot_folder(snapshot.label()), reason, stat.bytes);
+            continue;
+        }
+        garbage.folders.extend(writers);
+        let object = GarbageObject { object: object.clone(), jobs: writers.clone() };
+        garbage.objects.entry(snapshot.clone()).or_default().push(object);
+    }
+    garbage.unfinished = garbage.folders.iter().any(|job| jobs.expired.contains(job) || !jobs.committed.contains(job));
+    garbage
+}

@@ -1,0 +1,148 @@
+//! PRUNE REPOSITORY: finds everything that no snapshot or running job needs, and hands it to the [collector](crate::delete::collector).
+//!
+//! An unreferenced object is garbage once its job is known to be over: it committed, was dropped, or its lease expired.
+//! Coffer 0.1.0 takes no leases, so any other job counts as running until it has written nothing for a week.
+
+mod candidates;
+mod report;
+
+pub use report::{PruneItem, PruneReport};
+
+use crate::delete::collector::{Collector, Scan};
+use crate::delete::garbage::Garbage;
+use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject};
+use crate::protect::lease::Remover;
+use crate::repository::Repository;
+use crate::repository::objects::{Stat, concurrently, unless_transient};
+use candidates::{Jobs, Orphan, candidates};
+use coffer_stdx::Result;
+use futures::FutureExt;
+use report::{Reason, Tally};
+use std::collections::BTreeSet;
+
+/// What a PRUNE is going to delete, and why it keeps the other unreferenced objects.
+struct PrunePlan<'a> {
+    repository: &'a Repository,
+    /// Holds the references read so far, so that the recheck reads only new snapshots.
+    collector: Collector<'a>,
+    scan: Scan,
+    orphans: Vec<Orphan>,
+    garbage: Garbage,
+    kept: Tally,
+}
+
+impl PrunePlan<'_> {
+    /// Reports what [`PrunePlan::execute`] would delete now.
+    async fn explain(mut self) -> Result<PruneReport> {
+        self.collector.locked = self.repository.keep_locked(&mut self.garbage, &mut self.collector.clock).await?;
+        Ok(self.report())
+    }
+
+    /// The plan may be stale: the sweep writes its intent, looks for references again, and deletes only what still has none.
+    async fn execute(mut self) -> Result<PruneReport> {
+        self.collector.sweep(&mut self.garbage).await?;
+        if self.collector.unreadable.is_empty() && self.collector.locked.len() == 0 {
+            self.repository.remove_expired_leases(&mut self.collector, &self.scan).await?;
+        }
+        Ok(self.report())
+    }
+
+    fn report(self) -> PruneReport {
+        let PrunePlan { repository, collector, scan, orphans, garbage, kept: mut tally } = self;
+        let (layout, problems) = (&repository.layout, collector.problems());
+        for (pack, stat) in &garbage.packs {
+            tally.add(layout.job_packs(&pack.prefix()), Reason::Unreferenced, stat.bytes);
+        }
+        for orphan in orphans.iter().filter(|orphan| garbage.has_object(&orphan.snapshot, &orphan.object)) {
+            tally.add(layout.snapshot_folder(orphan.snapshot.label()), Reason::Unreferenced, orphan.stat.bytes);
+        }
+        for (pack, bytes, lock) in collector.locked.packs {
+            tally.add(layout.job_packs(&pack.prefix()), Reason::Locked(lock), bytes);
+        }
+        for (id, object, lock) in collector.locked.objects {
+            let bytes = scan.snapshots.get(&id).and_then(|objects| objects.get(&object)).map_or(0, |stat| stat.bytes);
+            tally.add(layout.snapshot_folder(id.label()), Reason::Locked(lock), bytes);
+        }
+        PruneReport { items: tally.into_items(), problems }
+    }
+}
+
+impl Repository {
+    /// Deletes what no snapshot or running job needs. A dry run writes nothing and reports what would be deleted.
+    pub async fn prune(&self, remover: &Remover, dry_run: bool) -> Result<PruneReport> {
+        let repository = self.lock_aware().await?;
+        if dry_run {
+            repository.plan_prune(remover, Some(remover.now_ms)).await?.explain().await
+        } else {
+            repository.plan_prune(remover, None).await?.execute().await
+        }
+    }
+
+    /// Only reads, unless `clock` is `None`: asking the store for its time writes a probe object.
+    async fn plan_prune<'a>(&'a self, remover: &'a Remover, clock: Option<u64>) -> Result<PrunePlan<'a>> {
+        let mut collector = Collector::new(self, remover);
+        (collector.salvages, collector.clock) = (false, clock);
+        let now_ms = self.store_time(&mut collector.clock).await?;
+        let packs = self.all_packs().await?;
+        let mut scan = collector.scan().await?;
+        scan.strays.extend(self.stray_holds(&scan.top).await?);
+        let orphans = self.orphans(&collector, &scan).await?;
+        let jobs = Jobs::new(&collector, &scan, &packs, &orphans, now_ms);
+        let (holds, mut kept) = (self.holds().await?, Tally::default());
+        let mut garbage = candidates(&self.layout, &jobs, packs, &orphans, &holds, &mut kept);
+        collector.mark(&scan, &mut garbage).await?;
+        for (id, objects) in &scan.snapshots {
+            if !objects.keys().any(|object| object.kind == ObjectKind::Info) {
+                collector.mark_folder(&scan, id, &mut garbage).await?;
+                // The sweep then removes a guard that is left on its own.
+                garbage.objects.entry(id.clone()).or_default();
+            }
+        }
+        if !collector.unreadable.is_empty() {
+            // Markers and expired leases show the next run that the packs kept now belong to jobs that are over.
+            garbage.objects.clear();
+        }
+        Ok(PrunePlan { repository: self, collector, scan, orphans, garbage, kept })
+    }
+
+    /// Removes the leases that had expired in `scan` and were not renewed since.
+    async fn remove_expired_leases(&self, collector: &mut Collector<'_>, scan: &Scan) -> Result<()> {
+        let expired: BTreeSet<&String> =
+            scan.leases.iter().filter(|found| found.remaining_ms == 0).map(|found| &found.path).collect();
+        if expired.is_empty() {
+            return Ok(());
+        }
+        let mut leases = collector.leases().await?;
+        leases.retain(|found| found.remaining_ms == 0 && expired.contains(&found.path));
+        let paths = leases.into_iter().map(|found| found.path).collect();
+        self.delete_all(paths).await
+    }
+
+    async fn orphans(&self, collector: &Collector<'_>, scan: &Scan) -> Result<Vec<Orphan>> {
+        let mut unnamed = Vec::new();
+        for (id, objects) in &scan.snapshots {
+            let infos = objects.keys().filter(|object| object.kind == ObjectKind::Info);
+            let roots: Vec<_> = infos.map(|info| collector.roots.get(&(id.clone(), info.clone()))).collect();
+            for (object, stat) in objects {
+                // A marker next to an info belongs to a drop that may still go ahead.
+                let is_needed = roots.iter().any(|root| match (root, object.kind) {
+                    (Some(Ok(root)), ObjectKind::Manifest(_) | ObjectKind::Meta) => root.names(object),
+                    _ => true,
+                });
+                if !is_needed && !object.is_guard() {
+                    unnamed.push((id.clone(), object.clone(), *stat));
+                }
+            }
+        }
+        let read = concurrently(unnamed, |(id, object, stat)| self.orphan(id, object, stat).boxed()).await?;
+        Ok(read.into_iter().flatten().collect())
+    }
+
+    /// `None` if the object is gone or must be left alone, as one of a newer format must.
+    async fn orphan(&self, snapshot: SnapshotId, object: SnapshotObject, stat: Stat) -> Result<Option<Orphan>> {
+        let Ok(Some(found)) = unless_transient(self.survey_object(&snapshot, object).await)? else { return Ok(None) };
+        let evidence = if found.damaged { Default::default() } else { found.evidence };
+        let shared = evidence.packs.iter().map(PackId::prefix).filter(|job| !evidence.jobs.contains(job)).collect();
+        Ok(Some(Orphan { snapshot, object: found.object, stat, jobs: evidence.jobs, shared, names: evidence.names }))
+    }
+}

@@ -1,0 +1,80 @@
+//! The report of a PRUNE: objects counted by folder and by the reason to delete or keep them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// What PRUNE deleted, or would delete.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PruneReport {
+    /// One entry per folder and outcome. Objects that snapshots reference are not listed.
+    pub items: Vec<PruneItem>,
+    /// References that could not be read, and what was kept because of that.
+    pub problems: Vec<String>,
+}
+
+/// Objects in one job's pack folder or one snapshot folder.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PruneItem {
+    /// The folder.
+    pub path: String,
+    /// False if they were kept.
+    pub deleted: bool,
+    /// Their number.
+    pub objects: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// Why they were deleted or kept.
+    pub reason: String,
+}
+
+/// Why an object is deleted or kept.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    /// The only reason to delete.
+    Unreferenced,
+    /// Its job took no lease and may still be running.
+    Recent,
+    Leased {
+        holder: String,
+    },
+    Held,
+    /// With the description of its S3 Object Lock.
+    Locked(String),
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Reason::Unreferenced => f.write_str("no snapshot or running job needs it"),
+            Reason::Recent => {
+                f.write_str("no readable snapshot or lease accounts for it, and it is less than 7 days old")
+            }
+            Reason::Leased { holder } => write!(f, "leased by {holder}"),
+            Reason::Held => f.write_str("the snapshot is on hold"),
+            Reason::Locked(lock) => f.write_str(lock),
+        }
+    }
+}
+
+/// The number and total size of objects, by folder and reason.
+#[derive(Default)]
+pub(super) struct Tally(BTreeMap<(String, Reason), (u64, u64)>);
+
+impl Tally {
+    pub(super) fn add(&mut self, folder: String, reason: Reason, bytes: u64) {
+        let (objects, total_bytes) = self.0.entry((folder, reason)).or_default();
+        *objects += 1;
+        *total_bytes += bytes;
+    }
+
+    /// Ordered by folder, then by the text of the reason.
+    pub(super) fn into_items(self) -> Vec<PruneItem> {
+        let mut items = Vec::new();
+        for ((path, reason), (objects, bytes)) in self.0 {
+            let deleted = reason == Reason::Unreferenced;
+            items.push(PruneItem { path, deleted, objects, bytes, reason: reason.to_string() });
+        }
+        items.sort_by(|a, b| (&a.path, &a.reason).cmp(&(&b.path, &b.reason)));
+        items
+    }
+}

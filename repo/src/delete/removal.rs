@@ -1,0 +1,222 @@
+//! DROP SNAPSHOT: write a drop marker, check for holds and leases, delete the info, then [collect](crate::delete::collector) the rest.
+//!
+//! A crash before the info is deleted leaves the snapshot whole. After that, the marker lets another DROP or a PRUNE finish.
+//! Another cluster may use the same label and second; [`crate::read::ownership`] decides which objects are the snapshot's.
+
+use crate::FORMAT_VERSION;
+use crate::delete::collector::{Collector, Scan};
+use crate::delete::garbage::{Garbage, GarbageObject};
+use crate::format::checksum::Checksum;
+use crate::format::info::{DropMarker, to_json_within};
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject, timestamp_text};
+use crate::protect::intent::ABANDONED_MS;
+use crate::protect::lease::{FoundLease, Remover};
+use crate::read::ownership::{self, Owned, Owner, Surveyed};
+use crate::repository::Repository;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result};
+use std::collections::BTreeSet;
+
+const MAX_MARKER_BYTES: u64 = 1 << 20;
+
+/// Refuses if a job of the calling cluster uses the snapshot.
+type InUse<'a> = &'a (dyn Fn() -> Result<()> + Send + Sync);
+
+/// What a removal did.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Removed {
+    /// Packs that stay because other snapshots refer to them.
+    pub shared_packs: usize,
+}
+
+impl Repository {
+    /// [`Repository::drop_snapshot`] for a caller that has no leases of its own.
+    pub async fn remove_snapshot(&self, snapshot: &SnapshotId, now_ms: u64, in_use: InUse<'_>) -> Result<Removed> {
+        Ok(self.drop_snapshot(snapshot, &Remover { now_ms, ..Remover::default() }, in_use).await?.0)
+    }
+
+    /// Removes a snapshot and everything that only it references. Also returns warnings about packs that were kept because
+    /// another snapshot is unreadable. `Conflict` if the snapshot is held, locked or in use. Repeat it after a failure.
+    pub async fn drop_snapshot(
+        &self,
+        snapshot: &SnapshotId,
+        remover: &Remover,
+        in_use: InUse<'_>,
+    ) -> Result<(Removed, Vec<String>)> {
+        self.lock_aware().await?.drop_unlocked(snapshot, remover, in_use).await
+    }
+
+    async fn drop_unlocked(
+        &self,
+        snapshot: &SnapshotId,
+        remover: &Remover,
+        in_use: InUse<'_>,
+    ) -> Result<(Removed, Vec<String>)> {
+        let folder = self.survey(snapshot).await?;
+        let owned = owned_by(snapshot, &folder, remover.now_ms)?;
+        let mut collector = Collector::new(self, remover);
+        self.check_unprotected(snapshot, &owned, &mut collector).await?;
+        self.check_no_stray_hold(snapshot).await?;
+        let candidates = self.garbage_of(snapshot, &owned).await?;
+        let mut garbage = candidates.clone();
+        let mut scan = collector.scan().await?;
+        let is_damaged = owned.objects.iter().any(|found| found.damaged && found.object.kind == ObjectKind::Info);
+        if is_damaged {
+            check_not_alias(snapshot, &scan)?;
+        }
+        if let Some(objects) = scan.snapshots.get_mut(snapshot) {
+            objects.retain(|object, _| !owned.infos().contains(&object));
+        }
+        collector.mark(&scan, &mut garbage).await?;
+        // A damaged snapshot goes anyway and leaves its packs, or two of them would block each other.
+        if let Some((subject, found)) = collector.unreadable.iter().find(|(_, found)| found.covers_all && !is_damaged) {
+            return Err(found.error.clone())
+                .context(|| format!("nothing was removed, because the references of {subject} cannot be read"));
+        }
+        let marker = self.unlink(snapshot, &owned, &mut collector, in_use).await?;
+        let (packs, shares) = (candidates.packs.len(), garbage.len() < candidates.len());
+        garbage = candidates;
+        let marker = GarbageObject { object: marker, jobs: owned.jobs.clone() };
+        garbage.objects.entry(snapshot.clone()).or_default().push(marker);
+        if shares {
+            // Two concurrent drops would otherwise each keep their common packs for the other.
+            collector.reset();
+            let scan = collector.scan().await?;
+            collector.mark(&scan, &mut garbage).await?;
+        }
+        collector.sweep(&mut garbage).await?;
+        let (mut warnings, locked) = (collector.problems(), &collector.locked);
+        if locked.len() > 0 {
+            warnings.push(format!(
+                "{} objects of snapshot {snapshot} are still locked by S3 Object Lock. PRUNE REPOSITORY lists them, and \
+                 deletes them after their locks expire. A legal hold keeps a whole snapshot only if it is on its info object",
+                locked.len()
+            ));
+        }
+        warnings.extend(self.hidden_locks_warning());
+        Ok((Removed { shared_packs: packs - garbage.packs.len() - locked.packs.len() }, warnings))
+    }
+
+    /// Drops a snapshot but leaves its objects to [`Repository::prune`], which frees those of many snapshots in one pass.
+    pub async fn expire_snapshot(&self, snapshot: &SnapshotId, remover: &Remover, in_use: InUse<'_>) -> Result<()> {
+        let folder = self.survey(snapshot).await?;
+        let owned = owned_by(snapshot, &folder, remover.now_ms)?;
+        let repository = self.lock_aware().await?;
+        let mut collector = Collector::new(&repository, remover);
+        repository.check_unprotected(snapshot, &owned, &mut collector).await?;
+        repository.check_no_stray_hold(snapshot).await?;
+        repository.unlink(snapshot, &owned, &mut collector, in_use).await.map(drop)
+    }
+
+    /// A job's objects except its infos, and all packs of the jobs that it shares packs with.
+    pub(crate) async fn garbage_of(&self, snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<Garbage> {
+        let mut folders = owned.jobs.clone();
+        let mut objects = Vec::new();
+        for Surveyed { object, evidence, .. } in &owned.objects {
+            folders.extend(evidence.packs.iter().map(PackId::prefix).chain(evidence.shared.iter().copied()));
+            if object.kind != ObjectKind::Info {
+                objects.push(GarbageObject { object: object.clone(), jobs: evidence.jobs.clone() });
+            }
+        }
+        let packs = self.packs_of(&folders).await?;
+        Ok(Garbage { packs, folders, objects: [(snapshot.clone(), objects)].into(), unfinished: false })
+    }
+
+    /// Replaces the info with a drop marker, which it returns.
+    async fn unlink(
+        &self,
+        snapshot: &SnapshotId,
+        owned: &Owned<'_>,
+        collector: &mut Collector<'_>,
+        in_use: InUse<'_>,
+    ) -> Result<SnapshotObject> {
+        let bytes = to_json_within(&marker_for(snapshot, owned), MAX_MARKER_BYTES, "the drop marker")?;
+        let (timestamp, checksum) = (snapshot.timestamp().to_owned(), Checksum::of(&bytes));
+        let marker = SnapshotObject { timestamp, kind: ObjectKind::Drop, checksum };
+        let path = self.layout.path_of(snapshot, &marker);
+        self.put_small(&path, bytes).await?;
+        if let Err(refusal) = self.check_unprotected(snapshot, owned, collector).await.and_then(|()| in_use()) {
+            self.delete(path, false).await?;
+            return Err(refusal);
+        }
+        self.delete_infos(snapshot, owned).await?;
+        Ok(marker)
+    }
+
+    pub(crate) async fn delete_infos(&self, snapshot: &SnapshotId, owned: &Owned<'_>) -> Result<()> {
+        let paths = owned.infos().into_iter().map(|info| self.layout.path_of(snapshot, info)).collect();
+        self.delete_all(paths).await
+    }
+
+    async fn check_unprotected(&self, id: &SnapshotId, owned: &Owned<'_>, collector: &mut Collector<'_>) -> Result<()> {
+        if self.exists(&self.layout.hold(id)).await? {
+            return Err(Error::conflict(format!(
+                "snapshot {id} is on hold. Release it first with ALTER SNAPSHOT ... SET (\"hold\" = \"false\")"
+            )));
+        }
+        for info in owned.infos() {
+            if let Some(lock) = self.lock_on(&self.layout.path_of(id, info), &mut collector.clock).await? {
+                return Err(Error::conflict(format!("snapshot {id} is {lock}. It can be dropped after the lock ends")));
+            }
+        }
+        check_not_leased(id, &owned.jobs, &collector.leases().await?)
+    }
+}
+
+/// The folder of an unreadable snapshot may be a link to that of another one, whose objects a drop would delete.
+fn check_not_alias(snapshot: &SnapshotId, scan: &Scan) -> Result<()> {
+    let Some(own) = scan.snapshots.get(snapshot) else { return Ok(()) };
+    let mut others = scan.snapshots.iter().filter(|(other, _)| *other != snapshot);
+    let Some((other, _)) = others.find(|(_, objects)| objects.keys().eq(own.keys())) else { return Ok(()) };
+    Err(Error::invalid(format!(
+        "nothing was removed, because the folder of snapshot {snapshot} is a link to that of {other}, or a copy of it. Move \
+         the link or the copy out of the repository"
+    )))
+}
+
+fn check_not_leased(snapshot: &SnapshotId, jobs: &BTreeSet<PackPrefix>, leases: &[FoundLease]) -> Result<()> {
+    for found in leases.iter().filter(|found| found.remaining_ms > 0) {
+        let lease = found.content.as_ref().map_err(Error::clone).context(|| {
+            format!("nothing was removed, because the references of lease '{}' cannot be read", found.path)
+        })?;
+        if lease.reads.contains(snapshot) || lease.writes.as_ref().is_some_and(|new| jobs.contains(&new.pack_prefix)) {
+            return Err(Error::conflict(format!(
+                "snapshot {snapshot} is in use by {}. Wait for the job or cancel it; if its cluster is gone, its lease \
+                 expires in {} s",
+                lease.holder,
+                found.remaining_ms.div_ceil(1_000)
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> DropMarker {
+    let needs_naming = |found: &&&Surveyed| {
+        !found.is_root() && !found.evidence.packs.iter().any(|pack| owned.jobs.contains(&pack.prefix()))
+    };
+    DropMarker {
+        format: FORMAT_VERSION,
+        label: snapshot.label().to_owned(),
+        timestamp: snapshot.timestamp().to_owned(),
+        pack_prefixes: owned.jobs.iter().map(PackPrefix::to_string).collect(),
+        objects: owned.objects.iter().filter(needs_naming).map(|found| found.object.name()).collect(),
+        nonce: Some(PackPrefix::random()),
+    }
+}
+
+/// Without an info or a marker, the objects may belong to a backup that another cluster is still writing.
+fn owned_by<'a>(snapshot: &SnapshotId, folder: &'a [Surveyed], now_ms: u64) -> Result<Owned<'a>> {
+    if folder.is_empty() {
+        return Err(Error::not_found(format!("snapshot {snapshot} does not exist")));
+    }
+    let expired = snapshot.timestamp() < timestamp_text(now_ms.saturating_sub(ABANDONED_MS)).as_str();
+    if expired || folder.iter().any(Surveyed::is_root) {
+        return Ok(ownership::decide(folder, Owner::Snapshot { expired }));
+    }
+    Err(Error::conflict(format!(
+        "snapshot {snapshot} is not complete: a backup of this or another cluster may be writing it; wait for it or cancel \
+         it. PRUNE REPOSITORY removes it once its lease has expired, and it can be dropped {} days later",
+        ABANDONED_MS / 86_400_000
+    )))
+}

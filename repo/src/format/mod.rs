@@ -1,0 +1,10 @@
+//! Names and byte formats of the objects in a repository.
+
+pub mod checksum;
+pub mod info;
+pub mod layout;
+pub mod manifest;
+pub mod manifest_reader;
+pub mod meta;
+pub mod pack;
+pub(crate) mod stray;

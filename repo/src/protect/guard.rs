@@ -1,0 +1,34 @@
+//! Stops Coffer 0.1.0, which knows no leases, intents or holds, from dropping a shared or held snapshot.
+//!
+//! The guard is a manifest part of a newer version that no info names. DROP SNAPSHOT in 0.1.0 reads every part in the folder
+//! and refuses; RESTORE reads only the named parts and still works.
+
+use crate::format::checksum::Checksum;
+use crate::format::layout::{GUARD_PART, ObjectKind, SnapshotId, SnapshotObject};
+use crate::repository::Repository;
+use coffer_stdx::Result;
+
+const GUARD: &[u8; 16] = b"CFRMANI\n\x02\0\0\0\0\0\0\0";
+
+impl Repository {
+    fn guard_path(&self, snapshot: &SnapshotId) -> String {
+        let (timestamp, kind) = (snapshot.timestamp().to_owned(), ObjectKind::Manifest(GUARD_PART));
+        self.layout.path_of(snapshot, &SnapshotObject { timestamp, kind, checksum: Checksum::of(GUARD) })
+    }
+
+    pub(crate) async fn put_guard(&self, snapshot: &SnapshotId) -> Result<()> {
+        let path = self.guard_path(snapshot);
+        if self.exists(&path).await? {
+            return Ok(());
+        }
+        self.put_small(&path, GUARD.to_vec()).await
+    }
+
+    /// Removes the guard if nothing but drop markers is left of the snapshot.
+    pub(crate) async fn remove_unused_guard(&self, snapshot: &SnapshotId) -> Result<()> {
+        if self.objects_of(snapshot).await?.iter().all(|object| object.kind == ObjectKind::Drop) {
+            self.delete(self.guard_path(snapshot), false).await?;
+        }
+        Ok(())
+    }
+}

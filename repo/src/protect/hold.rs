@@ -1,0 +1,92 @@
+//! Holds protect a snapshot from DROP SNAPSHOT and retention on every cluster.
+//!
+//! Setting a hold writes it and then looks for a drop marker. A drop writes its marker and then looks for a hold.
+
+use crate::format::layout::{ObjectKind, SnapshotId, timestamp_in};
+use crate::format::stray::{Stray, is_opaque};
+use crate::read::census::TopLevel;
+use crate::repository::Repository;
+use coffer_stdx::{Error, Result};
+use coffer_store::Entry;
+use std::collections::BTreeSet;
+
+impl Repository {
+    /// Sets or releases the hold on a snapshot. Idempotent.
+    pub async fn set_hold(&self, snapshot: &SnapshotId, hold: bool) -> Result<()> {
+        let path = self.layout.hold(snapshot);
+        if !hold {
+            self.delete(path, false).await?;
+            return self.check_there().await;
+        }
+        self.check_not_dropped(snapshot).await?;
+        self.put_guard(snapshot).await?;
+        self.put_small(&path, b"hold\n".to_vec()).await?;
+        // On failure the hold stays: another cluster may have been told that it is set.
+        self.check_not_dropped(snapshot).await
+    }
+
+    pub(crate) async fn holds(&self) -> Result<BTreeSet<SnapshotId>> {
+        let objects = self.list_small(&self.layout.holds()).await?;
+        Ok(objects.iter().filter_map(|object| self.layout.parse_hold(&object.path)).collect())
+    }
+
+    /// What may be a hold and cannot be read as one.
+    pub(crate) async fn stray_holds(&self, top: &TopLevel) -> Result<Vec<Stray>> {
+        let mut entries = self.possible_holds(top).await?;
+        entries.retain(|entry| self.hold_of(entry).is_none());
+        Ok(entries.iter().map(|entry| Stray::of(&self.layout, entry, "a hold")).collect())
+    }
+
+    /// Refuses if a hold of this snapshot may have been renamed or be unreadable, or if the snapshot was renamed under its hold.
+    pub(crate) async fn check_no_stray_hold(&self, snapshot: &SnapshotId) -> Result<()> {
+        let top = self.top_level().await?;
+        let may_be_its = |entry: &Entry| match self.hold_of(entry) {
+            Some(held) => {
+                held.timestamp() == snapshot.timestamp() && !top.labels.iter().any(|label| label == held.label())
+            }
+            None => timestamp_in(self.layout.below_root(entry.path())).is_none_or(|at| at == snapshot.timestamp()),
+        };
+        let Some(entry) = self.possible_holds(&top).await?.into_iter().find(may_be_its) else { return Ok(()) };
+        Err(Error::invalid(format!(
+            "snapshot {snapshot} was kept because '{}' may be its hold. Make that readable under its original name, or move \
+             it out of the repository",
+            entry.path()
+        )))
+    }
+
+    fn hold_of(&self, entry: &Entry) -> Option<SnapshotId> {
+        self.layout.parse_hold(entry.path()).filter(|_| matches!(entry, Entry::Object(_)))
+    }
+
+    /// The entries with a timestamp or with unknown content in the folder of holds, and in renamed copies of it.
+    async fn possible_holds(&self, top: &TopLevel) -> Result<Vec<Entry>> {
+        let (folder, mut found) = (self.layout.holds(), Vec::new());
+        for entry in top.foreign.iter().filter(|entry| entry.path().to_lowercase().starts_with(&folder.to_lowercase()))
+        {
+            match entry {
+                Entry::Folder(path) => found.extend(self.small_entries(path).await?),
+                other => found.push(other.clone()),
+            }
+        }
+        found.extend(self.small_entries(&folder).await?);
+        found.retain(|entry| is_opaque(entry) || timestamp_in(self.layout.below_root(entry.path())).is_some());
+        Ok(found)
+    }
+
+    /// `Conflict` while the snapshot is being dropped, `NotFound` afterwards.
+    pub(crate) async fn check_not_dropped(&self, snapshot: &SnapshotId) -> Result<()> {
+        let objects = self.objects_of(snapshot).await?;
+        if objects.iter().any(|object| object.kind == ObjectKind::Drop) {
+            return Err(Error::conflict(format!(
+                "snapshot {snapshot} is being dropped. If that was interrupted, run DROP SNAPSHOT again to complete it"
+            )));
+        }
+        // A listing is not atomic: it can show the info and miss the marker of a drop that completes meanwhile.
+        match objects.iter().find(|object| object.kind == ObjectKind::Info) {
+            Some(info) if self.exists(&self.layout.path_of(snapshot, info)).await? => Ok(()),
+            _ => Err(Error::not_found(format!(
+                "snapshot {snapshot} does not exist or is not complete: see SHOW SNAPSHOT"
+            ))),
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Deletion intents keep a remover and a committing backup from missing each other.
+//!
+//! A remover writes an intent, then reads all infos, and deletes only what the intent lists and no info references. A backup
+//! writes its info, then reads the intents, and then checks that its objects exist. An intent never expires, because its
+//! writer may only be paused: others remove it once everything that it lists is gone.
+
+use crate::FORMAT_VERSION;
+use crate::format::checksum::Checksum;
+use crate::format::info::{parse_json, to_json_within};
+use crate::format::layout::{PackId, PackPrefix};
+use crate::repository::Repository;
+use crate::repository::objects::if_present;
+use coffer_stdx::{ErrorKind, Result};
+use coffer_store::ObjectInfo;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// No job runs this long, so what an unfinished one left may be removed afterwards.
+pub(crate) const ABANDONED_MS: u64 = 7 * 86_400_000;
+/// Entries per list in one stored intent. A larger deletion writes several.
+const ENTRIES_PER_INTENT: usize = 20_000;
+const MAX_INTENT_BYTES: u64 = 16 << 20;
+
+/// What may be deleted at any moment.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Intent {
+    /// Whole pack folders.
+    pub(crate) pack_prefixes: BTreeSet<PackPrefix>,
+    pub(crate) packs: BTreeSet<PackId>,
+    /// Paths of manifest parts and metas.
+    pub(crate) objects: BTreeSet<String>,
+    /// It covers an uncommitted job, which could resume and write the same paths again.
+    pub(crate) unfinished: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredIntent {
+    format: u32,
+    /// Keeps equal intents of two removers apart.
+    nonce: PackPrefix,
+    #[serde(flatten)]
+    intent: Intent,
+}
+
+impl Intent {
+    pub(crate) fn covers(&self, pack: &PackId) -> bool {
+        self.pack_prefixes.contains(&pack.prefix()) || self.packs.contains(pack)
+    }
+
+    fn take_chunk(&mut self) -> Option<Intent> {
+        fn take<T: Ord>(set: &mut BTreeSet<T>) -> BTreeSet<T> {
+            std::iter::from_fn(|| set.pop_first()).take(ENTRIES_PER_INTENT).collect()
+        }
+        (self.pack_prefixes.len() + self.packs.len() + self.objects.len() > 0).then(|| Intent {
+            pack_prefixes: take(&mut self.pack_prefixes),
+            packs: take(&mut self.packs),
+            objects: take(&mut self.objects),
+            unfinished: self.unfinished,
+        })
+    }
+}
+
+impl Repository {
+    /// Stores `intent`. Each path is added to `paths` before it is written, so that the caller can undo a partial failure.
+    pub(crate) async fn announce(&self, mut intent: Intent, paths: &mut Vec<String>) -> Result<()> {
+        while let Some(intent) = intent.take_chunk() {
+            let stored = StoredIntent { format: FORMAT_VERSION, nonce: PackPrefix::random(), intent };
+            let bytes = to_json_within(&stored, MAX_INTENT_BYTES, "the deletion intent")?;
+            let path = self.layout.intent(&Checksum::of(&bytes));
+            paths.push(path.clone());
+            self.put_small(&path, bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// The union of all intents.
+    pub(crate) async fn pending_deletions(&self) -> Result<Intent> {
+        let mut all = Intent::default();
+        for object in self.intents().await? {
+            let mut intent = self.read_intent(&object.path).await?;
+            all.pack_prefixes.append(&mut intent.pack_prefixes);
+            all.packs.append(&mut intent.packs);
+            all.objects.append(&mut intent.objects);
+        }
+        Ok(all)
+    }
+
+    /// Removes the intents of crashed removers once they can do no harm. `store_ms` is the store's time, if known.
+    pub(crate) async fn remove_spent_intents(&self, store_ms: Option<u64>) -> Result<()> {
+        for object in self.intents().await? {
+            let intent = self.read_intent(&object.path).await?;
+            let is_old = store_ms.is_some_and(|now| now.saturating_sub(object.modified_ms) > ABANDONED_MS);
+            if (is_old || !intent.unfinished) && self.is_spent(&intent).await? {
+                self.delete(object.path, false).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The objects that are named like an intent, or like a renamed one.
+    async fn intents(&self) -> Result<Vec<ObjectInfo>> {
+        let has_checksum = |path: &str| path.split(|c: char| !c.is_ascii_hexdigit()).any(|run| run.len() == 64);
+        let mut objects = self.list_small(&self.layout.intents()).await?;
+        objects.retain(|object| has_checksum(self.layout.below_root(&object.path)));
+        Ok(objects)
+    }
+
+    async fn is_spent(&self, intent: &Intent) -> Result<bool> {
+        let jobs = intent.packs.iter().map(PackId::prefix).chain(intent.pack_prefixes.iter().copied()).collect();
+        if self.packs_of(&jobs).await?.keys().any(|pack| intent.covers(pack)) {
+            return Ok(false);
+        }
+        for path in &intent.objects {
+            if self.exists(path).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Empty if it was removed meanwhile. A damaged one counts as empty too, or it would stop all backups for good.
+    async fn read_intent(&self, path: &str) -> Result<Intent> {
+        let bytes = match if_present(self.read_small(path, MAX_INTENT_BYTES).await) {
+            Ok(None) => return Ok(Intent::default()),
+            // It failed decryption, and now fails the checksum.
+            Err(error) if error.kind() == ErrorKind::Corrupt => Default::default(),
+            read => read?.unwrap_or_default(),
+        };
+        if !path.to_lowercase().contains(&Checksum::of(&bytes).to_string()) {
+            tracing::warn!(path, "ignoring a deletion intent that does not match its checksum");
+            return Ok(Intent::default());
+        }
+        Ok(parse_json::<StoredIntent>(&bytes, path, FORMAT_VERSION)?.intent)
+    }
+}

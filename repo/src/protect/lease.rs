@@ -1,0 +1,135 @@
+//! Leases tell other clusters what a running backup or restore needs.
+//!
+//! A job writes its lease and then checks that the snapshots it reads still exist. A remover deletes an info and then reads
+//! the leases, so at least one sees the other. Leases only keep jobs from failing: committed snapshots are protected by
+//! [`crate::protect::intent`], which does not depend on time.
+
+use crate::FORMAT_VERSION;
+use crate::format::info::{parse_json, to_json_within};
+use crate::format::layout::{PackPrefix, SnapshotId};
+use crate::format::stray::is_opaque;
+use crate::repository::Repository;
+use crate::repository::objects::{if_present, unless_transient};
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::Entry;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const MAX_LEASE_BYTES: u64 = 1 << 20;
+/// The duration assumed for a lease that cannot be parsed.
+const UNREADABLE_LEASE_MS: u64 = 86_400_000;
+/// What the names of the leases of jobs contain.
+const NAME_MARKS: [&str; 2] = ["backup-", "restore-"];
+
+/// The content of `leases/<name>`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lease {
+    /// Describes the job in messages.
+    pub holder: String,
+    /// The lease expires this long after its last write, by the store's clock.
+    pub duration_ms: u64,
+    /// What a backup is creating.
+    pub writes: Option<NewSnapshot>,
+    /// The bases of a backup, or the source of a restore.
+    pub reads: Vec<SnapshotId>,
+}
+
+/// The objects of a running backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewSnapshot {
+    /// Locates its manifest parts and meta.
+    pub snapshot: SnapshotId,
+    /// Locates its packs.
+    pub pack_prefix: PackPrefix,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredLease<T> {
+    format: u32,
+    #[serde(flatten)]
+    lease: T,
+}
+
+/// A lease in the repository.
+#[derive(Debug)]
+pub(crate) struct FoundLease {
+    pub(crate) path: String,
+    pub(crate) content: Result<Lease>,
+    /// Zero once it has expired.
+    pub(crate) remaining_ms: u64,
+}
+
+/// The cluster that is about to delete something.
+#[derive(Debug, Clone, Default)]
+pub struct Remover {
+    /// Its clock. Used for lease expiry only in a dry run, because reading the store's clock takes a write.
+    pub now_ms: u64,
+    /// The lease names of its own jobs that have ended. They count as expired.
+    pub ended_leases: BTreeSet<String>,
+}
+
+impl Repository {
+    /// Takes or renews a lease. `name` is unique to the job.
+    pub async fn put_lease(&self, name: &str, lease: &Lease) -> Result<()> {
+        let bytes = to_json_within(&StoredLease { format: FORMAT_VERSION, lease }, MAX_LEASE_BYTES, "the lease")?;
+        self.put_small(&self.layout.lease(name), bytes).await
+    }
+
+    /// Releases a lease. Idempotent.
+    pub async fn release_lease(&self, name: &str) -> Result<()> {
+        self.delete_all(vec![self.layout.lease(name)]).await
+    }
+
+    /// Reads all leases. `clock` caches the store's time, which is fetched only if there is a lease to judge.
+    pub(crate) async fn leases(&self, remover: &Remover, clock: &mut Option<u64>) -> Result<Vec<FoundLease>> {
+        let mut found = Vec::new();
+        for entry in self.small_entries(&self.layout.leases()).await? {
+            let path = entry.path().to_owned();
+            let name = self.layout.below_root(&path).to_lowercase();
+            let may_be_lease = is_opaque(&entry) || NAME_MARKS.iter().any(|mark| name.contains(mark));
+            let object = match entry {
+                Entry::Object(object) => object,
+                Entry::Unreadable { reason, .. } if may_be_lease => {
+                    // Its age is unknown.
+                    found.push(FoundLease { path, content: Err(Error::invalid(reason)), remaining_ms: u64::MAX });
+                    continue;
+                }
+                _ => continue,
+            };
+            let read = match object.bytes <= MAX_LEASE_BYTES {
+                true => unless_transient(if_present(self.read_small(&path, MAX_LEASE_BYTES).await))?,
+                false => Err(Error::corrupt(format!("a lease cannot have {} bytes", object.bytes))),
+            };
+            let Some(bytes) = read.transpose() else { continue };
+            let stored = bytes.and_then(|bytes| parse_json::<StoredLease<Lease>>(&bytes, &path, FORMAT_VERSION));
+            let content = stored.map(|stored| stored.lease);
+            if !may_be_lease && content.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
+                continue;
+            }
+            let duration_ms = content.as_ref().map_or(UNREADABLE_LEASE_MS, |lease| lease.duration_ms);
+            let ended = path.rsplit('/').next().is_some_and(|name| remover.ended_leases.contains(name));
+            let remaining_ms = match ended || duration_ms == 0 {
+                true => 0,
+                false => object.modified_ms.saturating_add(duration_ms).saturating_sub(self.store_time(clock).await?),
+            };
+            found.push(FoundLease { path, content, remaining_ms });
+        }
+        Ok(found)
+    }
+
+    /// The store's clock, read from a probe. The probe is an expired lease, so PRUNE removes one that a crash leaves.
+    pub(crate) async fn store_time(&self, cache: &mut Option<u64>) -> Result<u64> {
+        if let Some(now_ms) = *cache {
+            return Ok(now_ms);
+        }
+        let name = format!("clock-{}", PackPrefix::random());
+        self.put_lease(&name, &Lease::default()).await?;
+        let now_ms = match self.store.stat(&self.layout.lease(&name)).await {
+            // A concurrent PRUNE removed the probe. At time zero nothing has expired, which is always safe.
+            Err(error) if error.kind() == ErrorKind::NotFound => 0,
+            found => found?.modified_ms,
+        };
+        self.release_lease(&name).await?;
+        Ok(*cache.insert(now_ms))
+    }
+}

@@ -1,0 +1,253 @@
+//! S3 Object Lock for snapshots.
+//!
+//! A backup locks its objects when it commits, so a failed upload leaves nothing locked. It extends the locks of the packs
+//! that it reuses, and locks its info last: a locked info implies that everything it needs is locked at least as long.
+//!
+//! `__repo_info` is locked with every snapshot. Removers read its lock to learn that the repository uses Object Lock, so a
+//! cluster that attached without the property does not hide locked objects behind delete markers either.
+//! S3 shows no lock to credentials that may not read it, so an ordinary object, the lock probe, records the use of Object Lock
+//! too. Where that exists and locks are hidden, nothing is removed.
+
+use crate::crypto::MAX_KEY_OBJECT_BYTES;
+use crate::crypto::unlock::read_keys;
+use crate::format::info::{MAX_REPO_INFO_BYTES, SnapshotInfo};
+use crate::format::layout::{ObjectKind, PackId, SnapshotId, timestamp_text};
+use crate::repository::objects::{concurrently, if_present};
+use crate::repository::{ObjectLock, Repository};
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::lock::{LockMode, LockState, LockSupport, Retention};
+use coffer_store::{PutOptions, Store, from_bytes};
+use futures::FutureExt;
+use std::collections::BTreeSet;
+
+fn weaker_lock(path: &str) -> Error {
+    Error::invalid(format!(
+        "cannot lock '{path}' in compliance mode: it has a governance lock that the service does not change. Remove the \
+         bucket's default retention if it has one, and run the backup again"
+    ))
+}
+
+/// Proves that a location supports Object Lock with these credentials, and leaves nothing behind that is locked.
+/// S3 refuses a date in the past, so the probe is locked for `PROBE_LOCK_MS` and deleted afterwards.
+pub async fn probe_object_lock(store: &dyn Store, name: &str) -> Result<()> {
+    const PROBE_LOCK_MS: u64 = 4_000;
+    const POLL: std::time::Duration = std::time::Duration::from_millis(500);
+    const POLLS: u32 = 12;
+    let path = crate::Layout::new(name)?.probe(&uuid::Uuid::new_v4().simple().to_string());
+    store.put(&path, from_bytes("probe"), PutOptions::default()).await.context(|| format!("write '{path}'"))?;
+    let locked = async {
+        let until_ms = store.stat(&path).await?.modified_ms + PROBE_LOCK_MS;
+        store.lock(&path, Retention { mode: LockMode::Governance, until_ms }).await?;
+        store.lock_state(&path).await?.retention.map(drop).ok_or_else(|| {
+            Error::not_supported(
+                "the storage does not show the lock that it accepted; the keys need s3:GetObjectRetention",
+            )
+        })
+    };
+    if let Err(error) = locked.await {
+        store.delete(&path, false).await.context(|| format!("delete '{path}'"))?;
+        return Err(error).context(|| "Object Lock cannot be used");
+    }
+    for _ in 0..POLLS {
+        if store.purge(&path, false).await.context(|| "Object Lock cannot be used")? == 0 {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    // The bucket's default retention holds it.
+    store.delete(&path, false).await.context(|| format!("delete '{path}'"))
+}
+
+impl Repository {
+    /// Locks the snapshots that this handle commits.
+    pub fn with_object_lock(mut self, object_lock: Option<ObjectLock>) -> Repository {
+        self.object_lock = object_lock;
+        self.purges |= object_lock.is_some();
+        self
+    }
+
+    /// Whether this handle locks the snapshots that it commits.
+    pub fn object_lock(&self) -> Option<ObjectLock> {
+        self.object_lock
+    }
+
+    /// If this handle locks snapshots, records that in the repository for clusters that cannot see locks. Idempotent.
+    pub async fn record_object_lock(&self) -> Result<()> {
+        let path = self.layout.lock_probe();
+        if self.object_lock.is_none() || self.exists(&path).await? {
+            return Ok(());
+        }
+        self.put_small(&path, b"This repository uses S3 Object Lock. Do not delete this object.\n".to_vec()).await
+    }
+
+    /// A handle that respects locks, and deletes object versions if the repository has ever been locked. `Denied` if it uses
+    /// Object Lock and these credentials cannot see locks.
+    pub(crate) async fn lock_aware(&self) -> Result<Repository> {
+        let (info, probe) = (self.layout.repo_info(), self.layout.lock_probe());
+        let state = self.lock_state(&info).await?;
+        let lock_support = match state.retention {
+            Some(_) => LockSupport::Visible,
+            // `__repo_info` may be older than the bucket's versioning, which the probe never is.
+            None => match self.lock_support_of(&probe).await? {
+                Some(support) => support,
+                None => self.lock_support_of(&info).await?.unwrap_or(LockSupport::Absent),
+            },
+        };
+        let purges = self.purges || state != LockState::default();
+        if lock_support == LockSupport::Hidden && (purges || self.exists(&probe).await?) {
+            return Err(Error::denied(format!(
+                "nothing was removed: '{}' uses S3 Object Lock, and these credentials cannot see its locks. Grant them \
+                 s3:GetObjectRetention and the other permissions for Object Lock",
+                self.layout.root()
+            )));
+        }
+        let mut aware = self.clone();
+        (aware.purges, aware.lock_support) = (purges, lock_support);
+        Ok(aware)
+    }
+
+    /// `None` if the object does not exist.
+    async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
+        match if_present(self.store.lock_support(path).await) {
+            // A broker of an earlier release cannot tell, so a repository that uses Object Lock must show a lock.
+            Err(error) if error.kind() == ErrorKind::NotSupported => {
+                let is_hidden = !self.purges && self.exists(&self.layout.lock_probe()).await?;
+                Ok(Some(if is_hidden { LockSupport::Hidden } else { LockSupport::Absent }))
+            }
+            support => support.context(|| format!("read the lock of '{path}'")),
+        }
+    }
+
+    /// Set if a lock that Coffer has no record of would have gone unnoticed.
+    pub(crate) fn hidden_locks_warning(&self) -> Option<String> {
+        (self.lock_support == LockSupport::Hidden).then(|| {
+            "The bucket is versioned and these credentials lack s3:GetObjectRetention, so locks were not checked. A locked \
+             object is now hidden by a delete marker"
+                .to_owned()
+        })
+    }
+
+    pub(crate) fn checks_locks(&self) -> bool {
+        self.purges || self.lock_support == LockSupport::Visible
+    }
+
+    async fn lock_state(&self, path: &str) -> Result<LockState> {
+        match if_present(self.store.lock_state(path).await) {
+            // A broker from before Object Lock.
+            Err(error) if error.kind() == ErrorKind::NotSupported && !self.purges => Ok(LockState::default()),
+            state => Ok(state.context(|| format!("read the lock of '{path}'"))?.unwrap_or_default()),
+        }
+    }
+
+    /// Describes the lock that keeps `path` from being deleted now. `clock` caches the store's time.
+    pub(crate) async fn lock_on(&self, path: &str, clock: &mut Option<u64>) -> Result<Option<String>> {
+        if !self.checks_locks() {
+            return Ok(None);
+        }
+        let state = self.lock_state(path).await?;
+        if state == LockState::default() || !state.is_locked(self.store_time(clock).await?) {
+            return Ok(None);
+        }
+        Ok(Some(match state.retention.filter(|_| !state.legal_hold) {
+            Some(retention) => format!("locked by S3 Object Lock until {} UTC", timestamp_text(retention.until_ms)),
+            None => "locked by an S3 Object Lock legal hold".to_owned(),
+        }))
+    }
+
+    /// Describes the lock that keeps a snapshot from being dropped now, if it has one.
+    pub async fn snapshot_lock(&self, snapshot: &SnapshotId) -> Result<Option<String>> {
+        let aware = self.lock_aware().await?;
+        if !aware.checks_locks() {
+            return Ok(None);
+        }
+        let info = self.objects_of(snapshot).await?.into_iter().find(|object| object.kind == ObjectKind::Info);
+        let Some(info) = info else { return Ok(None) };
+        aware.lock_on(&self.layout.path_of(snapshot, &info), &mut None).await
+    }
+
+    /// Locks a committed snapshot and the packs that it uses, if this handle has a retention period. Idempotent.
+    pub(crate) async fn lock_snapshot(&self, info: &SnapshotInfo, packs: Vec<PackId>) -> Result<()> {
+        let Some(ObjectLock { mode, period_ms }) = self.object_lock else { return Ok(()) };
+        let now_ms = self.store_time(&mut None).await?;
+        if now_ms == 0 {
+            return Err(Error::unavailable("a concurrent PRUNE removed the probe that reads the storage's clock"));
+        }
+        let retention = Retention { mode, until_ms: (now_ms + period_ms).next_multiple_of(1_000) };
+        let lock = |path: String| {
+            async move {
+                match self.lock_object(&path, retention).await? {
+                    None => Ok(()),
+                    Some(_) => Err(weaker_lock(&path)),
+                }
+            }
+            .boxed()
+        };
+        match self.store_info().await {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+            stored => stored?,
+        }
+        self.record_object_lock().await?;
+        self.lock_shared(&self.layout.repo_info(), retention).await?;
+        if self.is_encrypted() {
+            for (path, _) in read_keys(&*self.store, &self.layout).await? {
+                // A passphrase change may remove it meanwhile. That locks the new one like `__repo_info`.
+                if_present(self.lock_shared(&path, retention).await)?;
+            }
+        }
+        concurrently(packs, |pack| lock(self.layout.pack(&pack))).await?;
+        let names = info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]);
+        let paths: Vec<String> = names.map(|name| self.layout.snapshot_object(&info.label, name)).collect();
+        concurrently(paths, lock).await?;
+        let id = info.id()?;
+        for object in self.objects_of(&id).await? {
+            if object.kind == ObjectKind::Info {
+                lock(self.layout.path_of(&id, &object)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Locks an object. Returns its governance lock if compliance was wanted and the service kept the mode.
+    async fn lock_object(&self, path: &str, wanted: Retention) -> Result<Option<Retention>> {
+        self.store.lock(path, wanted).await.context(|| format!("lock '{path}'"))?;
+        match wanted.mode {
+            LockMode::Compliance => self.governance_lock(path).await,
+            LockMode::Governance => Ok(None),
+        }
+    }
+
+    async fn governance_lock(&self, path: &str) -> Result<Option<Retention>> {
+        Ok(self.lock_state(path).await?.retention.filter(|found| found.mode == LockMode::Governance))
+    }
+
+    /// Locks `__repo_info` or a key object. If its lock is too weak, a new version of it gets the stronger one.
+    async fn lock_shared(&self, path: &str, wanted: Retention) -> Result<()> {
+        let Some(weaker) = self.lock_object(path, wanted).await? else { return Ok(()) };
+        let bytes = self.read_small(path, MAX_REPO_INFO_BYTES.max(MAX_KEY_OBJECT_BYTES)).await?;
+        self.put_small(path, bytes.to_vec()).await?;
+        let wanted = Retention { until_ms: wanted.until_ms.max(weaker.until_ms), ..wanted };
+        self.lock_object(path, wanted).await?.map_or(Ok(()), |_| Err(weaker_lock(path)))
+    }
+
+    /// The packs that a compliance snapshot must not reuse, because they are locked in governance mode.
+    pub(crate) async fn weakly_locked(&self, packs: Vec<PackId>) -> Result<BTreeSet<PackId>> {
+        if self.object_lock.is_none_or(|lock| lock.mode != LockMode::Compliance) {
+            return Ok(BTreeSet::new());
+        }
+        let check = |pack: PackId| {
+            async move { Ok(self.governance_lock(&self.layout.pack(&pack)).await?.map(|_| pack)) }.boxed()
+        };
+        Ok(concurrently(packs, check).await?.into_iter().flatten().collect())
+    }
+
+    /// Locks an object that was written outside a backup, such as a repaired pack, as long as the newest snapshot.
+    pub(crate) async fn lock_like_newest(&self, path: &str) -> Result<()> {
+        let Some(retention) = self.lock_state(&self.layout.repo_info()).await?.retention else { return Ok(()) };
+        // S3 refuses a date in the past, so a lock that is about to expire is not copied.
+        if retention.until_ms <= self.store.stat(path).await?.modified_ms + 2_000 {
+            return Ok(());
+        }
+        self.store.lock(path, retention).await.context(|| format!("lock '{path}'"))
+    }
+}

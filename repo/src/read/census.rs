@@ -1,0 +1,185 @@
+//! Lists the snapshot folders of a repository, and accounts for everything else that it finds; see [`crate::format::stray`].
+
+use crate::format::layout::{SnapshotObject, repository_of};
+use crate::format::stray::{self, Stray};
+use crate::repository::Repository;
+use crate::repository::objects::{MAX_SMALL_OBJECTS, Stat, concurrently, unless_transient};
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result};
+use coffer_store::Entry;
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use std::collections::BTreeSet;
+
+/// Entries of an unknown folder that are searched for snapshots. A larger folder counts as a stray.
+const MAX_SEARCHED_ENTRIES: usize = 100_000;
+const SNAPSHOT: &str = "a snapshot";
+
+/// The top level of a repository.
+#[derive(Debug, Default)]
+pub(crate) struct TopLevel {
+    /// In order.
+    pub(crate) labels: Vec<String>,
+    /// What Coffer does not write there, except litter.
+    pub(crate) foreign: Vec<Entry>,
+}
+
+/// The folder of a label.
+#[derive(Debug, Default)]
+pub(crate) struct LabelFolder {
+    pub(crate) label: String,
+    pub(crate) objects: Vec<(SnapshotObject, Stat)>,
+    stray: Option<Stray>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Census {
+    pub(crate) folders: Vec<LabelFolder>,
+    pub(crate) strays: Vec<Stray>,
+}
+
+impl Repository {
+    /// One listing, which does not walk the packs.
+    pub(crate) async fn top_level(&self) -> Result<TopLevel> {
+        let (layout, mut top) = (&self.layout, TopLevel::default());
+        for entry in self.entries_in(layout.root(), false).await? {
+            let label = layout.parse_snapshot_folder(entry.path());
+            match (&entry, label) {
+                (Entry::Folder(_), Some(label)) => top.labels.push(label.to_owned()),
+                (Entry::Folder(path), None) if layout.is_fixed_folder(path) => {}
+                // Some S3 tools mark a folder with an empty object.
+                (Entry::Object(object), Some(_)) if object.bytes == 0 => {}
+                _ if stray::is_litter(layout.below_root(entry.path())) => {}
+                _ => top.foreign.push(entry),
+            }
+        }
+        top.labels.sort();
+        Ok(top)
+    }
+
+    /// One listing.
+    pub(crate) async fn label_folder(&self, label: &str) -> Result<LabelFolder> {
+        let (folder, mut objects, mut foreign) = (self.layout.snapshot_folder(label), Vec::new(), Vec::new());
+        for entry in self.entries_in(&folder, true).await? {
+            match (&entry, self.layout.parse_snapshot_object(entry.path())) {
+                (Entry::Object(found), Some((_, object))) => objects.push((object, Stat::from(found))),
+                _ if stray::is_litter(self.layout.below_root(entry.path())) => {}
+                _ => foreign.push(entry),
+            }
+        }
+        let known: Vec<&SnapshotObject> = objects.iter().map(|(object, _)| object).collect();
+        let stray =
+            stray::first_in_label(&folder, &known, &foreign).map(|entry| Stray::of(&self.layout, entry, SNAPSHOT));
+        Ok(LabelFolder { label: label.to_owned(), objects, stray })
+    }
+
+    /// The folders and strays whose label or name starts with `prefix`.
+    pub(crate) async fn census(&self, top: &TopLevel, prefix: &str) -> Result<Census> {
+        let labels = top.labels.iter().filter(|label| label.starts_with(prefix)).cloned().collect();
+        let folders = concurrently(labels, |label| self.folder_or_stray(label).boxed()).await?;
+        let mut strays = self.strays_among(&top.foreign).await?;
+        strays.retain(|stray| stray.name.starts_with(prefix));
+        strays.extend(folders.iter().filter_map(|folder| folder.stray.clone()));
+        Ok(Census { folders, strays })
+    }
+
+    /// Everything, including the strays among holds.
+    pub(crate) async fn full_census(&self) -> Result<Census> {
+        let top = self.top_level().await?;
+        let mut census = self.census(&top, "").await?;
+        let holds = self.stray_holds(&top).await?;
+        let new: Vec<Stray> =
+            holds.into_iter().filter(|hold| census.strays.iter().all(|s| s.path != hold.path)).collect();
+        census.strays.extend(new);
+        Ok(census)
+    }
+
+    /// One label. The top level is listed only if its folder is empty.
+    pub(crate) async fn census_of(&self, label: &str) -> Result<Census> {
+        let folder = self.label_folder(label).await?;
+        let mut strays = Vec::from_iter(folder.stray.clone());
+        if folder.objects.is_empty() && strays.is_empty() {
+            strays = self.strays_among(&self.top_level().await?.foreign).await?;
+            strays.retain(|stray| stray.name == label);
+        }
+        Ok(Census { folders: vec![folder], strays })
+    }
+
+    /// What may be a snapshot or a hold and cannot be read. No pack is deleted while there is any. One listing per label.
+    pub async fn strays(&self) -> Result<Vec<Stray>> {
+        Ok(self.full_census().await?.strays)
+    }
+
+    /// Removes the links to the folders of these labels that a sweep has just emptied. They would count as strays.
+    pub(crate) async fn remove_emptied_links(&self, labels: BTreeSet<&str>) -> Result<()> {
+        if labels.is_empty() || !self.raw.may_be_mount_point() {
+            return Ok(());
+        }
+        for entry in self.top_level().await?.foreign {
+            if let Entry::Unreadable { path, is_leaf: true, .. } = entry
+                && self.layout.parse_snapshot_folder(&path).is_some_and(|label| labels.contains(label))
+            {
+                self.delete(path, false).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn folder_or_stray(&self, label: String) -> Result<LabelFolder> {
+        Ok(unless_transient(self.label_folder(&label).await)?.unwrap_or_else(|error| {
+            let stray = self.unlistable(&self.layout.snapshot_folder(&label), &error);
+            LabelFolder { label, objects: Vec::new(), stray: Some(stray) }
+        }))
+    }
+
+    pub(crate) async fn strays_among(&self, foreign: &[Entry]) -> Result<Vec<Stray>> {
+        let mut strays = Vec::new();
+        for entry in foreign {
+            match entry {
+                // A repository inside this one has its own packs.
+                Entry::Folder(path) if repository_of(self.layout.below_root(path)).is_some() => {}
+                _ if stray::may_be_snapshot(self.layout.root(), entry) => {
+                    strays.push(Stray::of(&self.layout, entry, SNAPSHOT));
+                }
+                Entry::Folder(path) => {
+                    let found = unless_transient(self.search(path).await)?;
+                    strays.extend(found.unwrap_or_else(|error| Some(self.unlistable(path, &error))));
+                }
+                _ => {}
+            }
+        }
+        strays.sort_by(|a, b| a.path.cmp(&b.path));
+        Ok(strays)
+    }
+
+    /// Looks for a snapshot in a folder that Coffer did not create.
+    async fn search(&self, folder: &str) -> Result<Option<Stray>> {
+        let mut entries = self.store.entries(folder, true).await?.enumerate();
+        while let Some((count, entry)) = entries.next().await {
+            let entry = entry?;
+            if count == MAX_SEARCHED_ENTRIES {
+                return Ok(Some(Stray::new(&self.layout, folder, SNAPSHOT, "it is too large to search")));
+            }
+            if !stray::is_litter(self.layout.below_root(entry.path())) && stray::may_be_snapshot(folder, &entry) {
+                return Ok(Some(Stray::of(&self.layout, &entry, SNAPSHOT)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn unlistable(&self, folder: &str, error: &Error) -> Stray {
+        Stray::new(&self.layout, folder, SNAPSHOT, &format!("it cannot be listed ({error})"))
+    }
+
+    pub(crate) async fn entries_in(&self, folder: &str, recursive: bool) -> Result<Vec<Entry>> {
+        let listing =
+            async { self.store.entries(folder, recursive).await?.take(MAX_SMALL_OBJECTS + 1).try_collect().await };
+        let entries: Result<Vec<Entry>> = listing.await;
+        let entries = entries.context(|| format!("list '{folder}'"))?;
+        if entries.len() > MAX_SMALL_OBJECTS {
+            return Err(Error::limit(format!(
+                "'{folder}' has more than {MAX_SMALL_OBJECTS} entries: remove the files that Coffer did not write"
+            )));
+        }
+        Ok(entries)
+    }
+}

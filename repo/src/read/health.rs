@@ -1,0 +1,212 @@
+//! The health record: what verifications have found, for SHOW SNAPSHOT and for backups on every cluster.
+//!
+//! A writer merges all records, stores the result under a new name, and then deletes the ones it merged. Concurrent writers
+//! leave one record each, and readers take the union, so known damage is never lost.
+
+use crate::FORMAT_VERSION;
+use crate::format::checksum::Checksum;
+use crate::format::info::{is_default, parse_json, to_json_within};
+use crate::format::layout::{PackId, PackPrefix, SnapshotId};
+use crate::format::pack::BlobEntry;
+use crate::repository::Repository;
+use crate::repository::objects::if_present;
+use coffer_stdx::{Error, ErrorKind, Result};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_RECORD_BYTES: u64 = 64 << 20;
+/// Damaged packs in one record.
+const MAX_RECORDED_PACKS: usize = 100_000;
+/// How often a reader starts again because a writer replaced the records.
+const READ_ATTEMPTS: u32 = 8;
+
+/// What is wrong with one pack.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PackDamage {
+    /// The pack.
+    pub pack: PackId,
+    /// The first problem found.
+    pub problem: String,
+    /// Start and end offsets of the referenced blobs that are unreadable, in order. Empty if every snapshot still restores.
+    pub lost: Vec<(u64, u64)>,
+}
+
+impl PackDamage {
+    /// Whether this blob is unreadable.
+    pub fn loses(&self, blob: &BlobEntry) -> bool {
+        let next = self.lost.partition_point(|(_, end)| *end <= blob.offset);
+        self.lost.get(next).is_some_and(|(start, _)| *start < blob.offset.saturating_add(blob.length))
+    }
+}
+
+/// What is known about one snapshot. Times are milliseconds since 1970 UTC, or 0 for never.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SnapshotHealth {
+    /// When a verification of any kind last covered it.
+    pub checked_ms: u64,
+    /// Every byte of it has been read since this time.
+    pub verified_ms: u64,
+    /// Describes damage to its info, meta or manifests.
+    #[serde(skip_serializing_if = "is_default")]
+    pub metadata_damage: Option<String>,
+    /// Describes damage to its packs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub data_damage: Option<String>,
+}
+
+impl SnapshotHealth {
+    /// The known damage, if any.
+    pub fn damage(&self) -> Option<&str> {
+        self.metadata_damage.as_deref().or(self.data_damage.as_deref())
+    }
+
+    fn merge(&mut self, other: SnapshotHealth) {
+        self.checked_ms = self.checked_ms.max(other.checked_ms);
+        self.verified_ms = self.verified_ms.max(other.verified_ms);
+        self.metadata_damage = self.metadata_damage.take().or(other.metadata_damage);
+        self.data_damage = self.data_damage.take().or(other.data_damage);
+    }
+}
+
+/// The union of the stored records.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    pub(crate) packs: BTreeMap<PackId, PackDamage>,
+    pub(crate) snapshots: BTreeMap<SnapshotId, SnapshotHealth>,
+    /// The records that the next write replaces.
+    sources: BTreeSet<Checksum>,
+    /// Records that are corrupt. They stay as evidence that damage may have been forgotten.
+    pub(crate) corrupt: BTreeSet<Checksum>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    format: u32,
+    /// Keeps equal records of two writers apart.
+    nonce: PackPrefix,
+    replaces: BTreeSet<Checksum>,
+    packs: Vec<PackDamage>,
+    snapshots: Vec<SnapshotEntry>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SnapshotEntry {
+    snapshot: SnapshotId,
+    #[serde(flatten)]
+    health: SnapshotHealth,
+}
+
+impl Health {
+    /// Lets the next write replace the corrupt records too.
+    pub(crate) fn discard_corrupt(&mut self) {
+        self.sources.append(&mut self.corrupt);
+    }
+
+    /// `None` stands for a corrupt record.
+    fn of(records: BTreeMap<Checksum, Option<Record>>) -> Health {
+        let replaced: BTreeSet<Checksum> =
+            records.values().flatten().flat_map(|record| record.replaces.iter().copied()).collect();
+        let (sources, corrupt) = records.keys().partition(|name| records[*name].is_some() || replaced.contains(*name));
+        let mut health = Health { sources, corrupt, ..Health::default() };
+        let current = records.into_iter().filter(|(name, _)| !replaced.contains(name));
+        for record in current.filter_map(|(_, record)| record) {
+            health.packs.extend(record.packs.into_iter().map(|damage| (damage.pack, damage)));
+            for entry in record.snapshots {
+                health.snapshots.entry(entry.snapshot).or_default().merge(entry.health);
+            }
+        }
+        health
+    }
+}
+
+impl Repository {
+    pub(crate) async fn health(&self) -> Result<Health> {
+        for _ in 0..READ_ATTEMPTS {
+            if let Some(health) = if_present(self.read_health().await)? {
+                return Ok(health);
+            }
+        }
+        Err(Error::unavailable("cannot read the verification results: they keep being replaced. Try again"))
+    }
+
+    async fn read_health(&self) -> Result<Health> {
+        let mut records = BTreeMap::new();
+        for object in self.list_small(&self.layout.health_records()).await? {
+            let name = object.path.rsplit('/').next().and_then(|name| name.parse::<Checksum>().ok());
+            let Some(name) = name.filter(|_| object.bytes <= MAX_RECORD_BYTES) else { continue };
+            match self.read_record(&object.path, name).await {
+                Ok(record) => drop(records.insert(name, Some(record))),
+                Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::NotFound => return Err(error),
+                // Backups must go on. The next verification reports it.
+                Err(error) => {
+                    tracing::warn!(%error, "ignoring unreadable verification results");
+                    records.extend((error.kind() == ErrorKind::Corrupt).then_some((name, None)));
+                }
+            }
+        }
+        Ok(Health::of(records))
+    }
+
+    async fn read_record(&self, path: &str, name: Checksum) -> Result<Record> {
+        let bytes = self.read_small(path, MAX_RECORD_BYTES).await?;
+        if Checksum::of(&bytes) != name {
+            return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));
+        }
+        parse_json(&bytes, path, FORMAT_VERSION)
+    }
+
+    pub(crate) async fn write_health(&self, health: &mut Health) -> Result<()> {
+        let snapshots = health.snapshots.clone().into_iter();
+        let record = Record {
+            format: FORMAT_VERSION,
+            nonce: PackPrefix::random(),
+            replaces: health.sources.clone(),
+            packs: health.packs.values().take(MAX_RECORDED_PACKS).cloned().collect(),
+            snapshots: snapshots.map(|(snapshot, health)| SnapshotEntry { snapshot, health }).collect(),
+        };
+        let bytes = to_json_within(&record, MAX_RECORD_BYTES, "the verification results")?;
+        let name = Checksum::of(&bytes);
+        self.put_small(&self.layout.health_record(&name), bytes).await?;
+        health.sources.insert(name);
+        self.delete_all(record.replaces.iter().map(|old| self.layout.health_record(old)).collect()).await?;
+        health.sources = [name].into();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(replaces: &[Checksum], verified_ms: u64, damage: Option<&str>) -> Option<Record> {
+        let snapshot = SnapshotId::new("s", "2026-01-01-00-00-00").unwrap();
+        let health = SnapshotHealth { verified_ms, data_damage: damage.map(str::to_owned), ..Default::default() };
+        Some(Record {
+            format: 1,
+            nonce: PackPrefix::random(),
+            replaces: replaces.iter().copied().collect(),
+            packs: Vec::new(),
+            snapshots: vec![SnapshotEntry { snapshot, health }],
+        })
+    }
+
+    #[test]
+    fn a_replaced_record_is_ignored_and_concurrent_ones_are_merged() {
+        let [old, one, other] = [b"1", b"2", b"3"].map(|name| Checksum::of(name));
+        let only = |health: Health| health.snapshots.into_values().next().unwrap();
+        let healed = only(Health::of([(old, record(&[], 1, Some("bad"))), (one, record(&[old], 2, None))].into()));
+        assert_eq!((healed.damage(), healed.verified_ms), (None, 2));
+        let raced = only(Health::of([(one, record(&[old], 3, None)), (other, record(&[old], 2, Some("bad")))].into()));
+        assert_eq!((raced.damage(), raced.verified_ms), (Some("bad"), 3));
+    }
+
+    #[test]
+    fn a_blob_is_lost_if_it_overlaps_a_lost_range() {
+        let pack = PackId::random(PackPrefix::random(), 0);
+        let damage = PackDamage { pack, problem: String::new(), lost: vec![(20, 30), (50, 60)] };
+        let loses = |offset, length| damage.loses(&BlobEntry { checksum: Checksum::of(b""), offset, length });
+        assert!(loses(20, 10) && loses(55, 1) && loses(10, 11));
+        assert!(!loses(16, 4) && !loses(30, 20) && !loses(60, 5));
+    }
+}

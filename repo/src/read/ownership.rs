@@ -1,0 +1,134 @@
+//! Decides which objects under one label and timestamp belong to a backup job. Pure.
+//!
+//! Two clusters can use the same label in the same second, so an object's name does not identify its job. Its content does:
+//! each records the job's random pack prefix, except older manifest parts, which reference packs only under it. An object
+//! is deleted only on such evidence. Cleanup after a cancelled job and DROP SNAPSHOT both call [`decide`].
+
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotObject};
+use std::collections::BTreeSet;
+
+/// What an object's content says about the job that wrote it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Evidence {
+    /// Pack prefixes of the job that wrote it.
+    pub(crate) jobs: BTreeSet<PackPrefix>,
+    /// Other jobs whose packs an info says it uses.
+    pub(crate) shared: BTreeSet<PackPrefix>,
+    /// File names that an info or a drop marker lists.
+    pub(crate) names: BTreeSet<String>,
+    /// Tablets that a meta or a manifest part lists.
+    pub(crate) tablets: BTreeSet<u64>,
+    /// Packs that a manifest part references.
+    pub(crate) packs: BTreeSet<PackId>,
+}
+
+/// An object that was read.
+#[derive(Debug, Clone)]
+pub(crate) struct Surveyed {
+    pub(crate) object: SnapshotObject,
+    /// Its checksum does not match. `evidence` then holds only what could be salvaged.
+    pub(crate) damaged: bool,
+    pub(crate) evidence: Evidence,
+}
+
+/// Whose objects are wanted.
+#[derive(Debug)]
+pub(crate) enum Owner {
+    /// A job of this cluster, described by its catalog record.
+    Job(Evidence),
+    /// The snapshot with this label and timestamp. `expired`: it is so old that no job can still be writing it.
+    Snapshot { expired: bool },
+}
+
+/// What may be deleted.
+#[derive(Debug, Default)]
+pub(crate) struct Owned<'a> {
+    /// Jobs whose pack folders belong to the owner.
+    pub(crate) jobs: BTreeSet<PackPrefix>,
+    pub(crate) objects: Vec<&'a Surveyed>,
+}
+
+impl Owned<'_> {
+    pub(crate) fn infos(&self) -> Vec<&SnapshotObject> {
+        self.objects.iter().map(|found| &found.object).filter(|object| object.kind == ObjectKind::Info).collect()
+    }
+}
+
+impl Surveyed {
+    /// Whether it is an info or a drop marker, which speak for a whole job.
+    pub(crate) fn is_root(&self) -> bool {
+        matches!(self.object.kind, ObjectKind::Info | ObjectKind::Drop)
+    }
+
+    fn is_meta(&self) -> bool {
+        self.object.kind == ObjectKind::Meta
+    }
+
+    fn matches(&self, claim: &Evidence) -> bool {
+        claim.names.contains(&self.object.name()) || !self.evidence.jobs.is_disjoint(&claim.jobs)
+    }
+}
+
+impl Evidence {
+    fn include(&mut self, found: &Surveyed) {
+        self.jobs.extend(&found.evidence.jobs);
+        self.names.extend(found.evidence.names.iter().cloned().chain([found.object.name()]));
+        self.tablets.extend(&found.evidence.tablets);
+    }
+}
+
+/// The objects of `folder` that belong to `owner` and that no other job needs.
+pub(crate) fn decide(folder: &[Surveyed], owner: Owner) -> Owned<'_> {
+    let mut claim = match owner {
+        Owner::Job(claim) => claim,
+        Owner::Snapshot { expired } => claim_of_snapshot(folder, expired),
+    };
+    let mut others = Evidence::default();
+    // Roots come first because they name metas.
+    for found in folder.iter().filter(|found| found.is_root()).chain(folder.iter().filter(|found| found.is_meta())) {
+        if found.matches(&claim) { claim.include(found) } else { others.include(found) }
+    }
+    let is_owned = |found: &&Surveyed| {
+        let Evidence { jobs, tablets, .. } = &found.evidence;
+        if others.names.contains(&found.object.name()) {
+            return false;
+        }
+        if found.is_meta() || !jobs.is_empty() {
+            return found.matches(&claim);
+        }
+        // An older part without files is the same object for every job that has the same tablet ids.
+        let lists = |job: &Evidence| !tablets.is_empty() && tablets.is_subset(&job.tablets);
+        (found.matches(&claim) || lists(&claim)) && !lists(&others)
+    };
+    Owned { objects: folder.iter().filter(is_owned).collect(), jobs: claim.jobs }
+}
+
+/// Identifies the job that DROP SNAPSHOT refers to.
+fn claim_of_snapshot(folder: &[Surveyed], expired: bool) -> Evidence {
+    let roots = || folder.iter().filter(|found| found.is_root());
+    // An intact info next to a damaged or half-dropped snapshot may be another cluster's backup.
+    let is_broken = |found: &Surveyed| found.damaged || found.object.kind == ObjectKind::Drop;
+    let any_broken = roots().any(is_broken);
+    let takes_all = match roots().next() {
+        None => expired,
+        Some(_) => roots().all(|root| root.damaged && root.evidence.jobs.is_empty()) && has_one_writer(folder, expired),
+    };
+    let is_meant = |found: &&Surveyed| takes_all || (found.is_root() && is_broken(found) == any_broken);
+    let mut claim = Evidence::default();
+    folder.iter().filter(is_meant).for_each(|found| claim.include(found));
+    claim
+}
+
+/// Whether nothing indicates a second job. A committed job has written a meta, so without a readable one the remaining
+/// parts could all belong to a job that is still running.
+fn has_one_writer(folder: &[Surveyed], expired: bool) -> bool {
+    let jobs: BTreeSet<&PackPrefix> = folder.iter().flat_map(|found| &found.evidence.jobs).collect();
+    let metas: Vec<&Surveyed> = folder.iter().filter(|found| found.is_meta()).collect();
+    let lists_all = |meta: &Surveyed| folder.iter().all(|part| part.evidence.tablets.is_subset(&meta.evidence.tablets));
+    jobs.len() <= 1
+        && match metas[..] {
+            [meta] if !meta.damaged => lists_all(meta),
+            [] | [_] => expired,
+            _ => false,
+        }
+}

@@ -1,0 +1,253 @@
+//! Which snapshots a repository has, and reading what describes one.
+
+use crate::NEWEST_SNAPSHOT_VERSION;
+use crate::format::checksum::Checksum;
+use crate::format::info::{MAX_INFO_BYTES, SnapshotInfo, StoredInfo, parse_json};
+use crate::format::layout::{ObjectKind, SnapshotId, SnapshotObject, check_label, checksum_in};
+use crate::format::meta::{MAX_META_BYTES, SnapshotMeta};
+use crate::repository::Repository;
+use crate::repository::objects::{Stat, if_present};
+use bytes::Bytes;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result};
+use coffer_store::read_all;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use std::collections::BTreeMap;
+
+/// Most snapshots (or unfinished ones) that a listing holds.
+pub const MAX_SNAPSHOTS: usize = 1_000_000;
+/// Folders of labels listed, and infos read, at once.
+const AT_ONCE: usize = 32;
+
+/// A snapshot in a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotEntry {
+    /// Label.
+    pub label: String,
+    /// Timestamp.
+    pub timestamp: String,
+    /// Whether it can be restored.
+    pub status: SnapshotStatus,
+}
+
+/// Whether a snapshot can be restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SnapshotStatus {
+    /// Its info is there.
+    Complete,
+    /// A job is still writing it, or left it behind.
+    Incomplete,
+    /// More than one info: two clusters used the same label in the same second, and one is withdrawing.
+    Contested,
+}
+
+/// A snapshot whose info, when it has one, was read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Inspected {
+    /// The snapshot.
+    pub entry: SnapshotEntry,
+    /// Why the info of a complete one cannot be used.
+    pub damage: Option<Error>,
+}
+
+/// What lies in the folder of a label, with sizes.
+pub(crate) type Folder = Vec<(SnapshotObject, u64)>;
+
+impl Repository {
+    /// All snapshots by label and timestamp, unfinished ones too.
+    ///
+    /// One listing of the root folder, which does not walk the packs, and one of the folder of each label.
+    pub async fn snapshots(&self) -> Result<Vec<SnapshotEntry>> {
+        let repository = self.clone();
+        let of_label = move |label: String| {
+            let repository = repository.clone();
+            async move { repository.snapshots_of(&label).await }.boxed()
+        };
+        self.gather(self.labels().await?.into_iter().map(of_label)).await
+    }
+
+    /// All snapshots with this label. One listing of its folder.
+    pub async fn snapshots_of(&self, label: &str) -> Result<Vec<SnapshotEntry>> {
+        check_label(label)?;
+        let infos = infos(self.folder(label).await?);
+        let entry = |(timestamp, infos): (String, Vec<SnapshotObject>)| entry(label, timestamp, &infos);
+        Ok(infos.into_iter().map(entry).collect())
+    }
+
+    /// What all of these find, in order. A bounded number of them run at once, and are made only then: a repository may have
+    /// very many labels.
+    pub(crate) async fn gather<T: Send + 'static>(
+        &self,
+        all: impl Iterator<Item = BoxFuture<'static, Result<Vec<T>>>> + Send,
+    ) -> Result<Vec<T>> {
+        let mut found = stream::iter(all).buffered(AT_ONCE);
+        let mut together = Vec::new();
+        while let Some(some) = found.try_next().await? {
+            together.extend(some);
+            self.check_count(together.len())?;
+        }
+        Ok(together)
+    }
+
+    /// Every info of the repository. One listing for each label, none of packs.
+    pub(crate) async fn all_infos(&self) -> Result<Vec<(SnapshotId, SnapshotObject)>> {
+        let repository = self.clone();
+        let of_label = move |label: String| {
+            let repository = repository.clone();
+            async move {
+                let objects = repository.folder(&label).await?.into_iter().map(|(object, _)| object);
+                let infos = objects.filter(|object| object.kind == ObjectKind::Info);
+                infos.map(|object| Ok((SnapshotId::new(&label, &object.timestamp)?, object))).collect()
+            }
+            .boxed()
+        };
+        self.gather(self.labels().await?.into_iter().map(of_label)).await
+    }
+
+    /// The labels that have a folder, in order. One listing, which does not walk the packs.
+    pub async fn labels(&self) -> Result<Vec<String>> {
+        Ok(self.top_level().await?.labels)
+    }
+
+    fn check_count(&self, count: usize) -> Result<()> {
+        if count <= MAX_SNAPSHOTS {
+            return Ok(());
+        }
+        Err(Error::limit(format!("repository '{}' has more than {MAX_SNAPSHOTS} snapshots", self.info().name)))
+    }
+
+    /// Whether a complete snapshot has this label; left-overs do not take it.
+    pub async fn label_exists(&self, label: &str) -> Result<bool> {
+        Ok(self.snapshots_of(label).await?.iter().any(|entry| entry.status != SnapshotStatus::Incomplete))
+    }
+
+    /// The info of a complete snapshot.
+    pub async fn read_info(&self, snapshot: &SnapshotId) -> Result<SnapshotInfo> {
+        let mut infos = self.objects_of(snapshot).await?;
+        infos.retain(|object| object.kind == ObjectKind::Info);
+        match infos.as_slice() {
+            [] => Err(Error::not_found(format!(
+                "snapshot {snapshot} does not exist in repository '{}', or is not complete: see SHOW SNAPSHOT",
+                self.info().name
+            ))),
+            [object] => self.read_info_object(snapshot, object).await,
+            _ => Err(Error::conflict(format!(
+                "snapshot {snapshot} has {} info files in repository '{}': two clusters wrote it at once",
+                infos.len(),
+                self.info().name
+            ))),
+        }
+    }
+
+    /// The objects in the folder of a label that are this snapshot's: paths and sizes, in order. One listing.
+    pub async fn objects(&self, snapshot: &SnapshotId) -> Result<Vec<(String, u64)>> {
+        let folder = self.folder(snapshot.label()).await?;
+        let ours = folder.into_iter().filter(|(object, _)| object.timestamp == snapshot.timestamp());
+        let path = |object: &SnapshotObject| self.layout.snapshot_object(snapshot.label(), &object.name());
+        let mut found: Vec<(String, u64)> = ours.map(|(object, bytes)| (path(&object), bytes)).collect();
+        found.sort();
+        Ok(found)
+    }
+
+    /// The catalog objects of a snapshot.
+    pub async fn read_meta(&self, info: &SnapshotInfo) -> Result<SnapshotMeta> {
+        let name = &info.meta.name;
+        let object = checksum_in(name, "the meta of a snapshot")?;
+        check_label(&info.label)?;
+        let (path, bytes) = self.read_object(&info.label, &object, MAX_META_BYTES).await?;
+        parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)
+    }
+
+    pub(crate) async fn read_info_object(
+        &self,
+        snapshot: &SnapshotId,
+        object: &SnapshotObject,
+    ) -> Result<SnapshotInfo> {
+        Ok(self.read_stored_info(snapshot, object).await?.info)
+    }
+
+    pub(crate) async fn read_stored_info(
+        &self,
+        snapshot: &SnapshotId,
+        object: &SnapshotObject,
+    ) -> Result<StoredInfo<SnapshotInfo>> {
+        let (path, bytes) = self.read_object(snapshot.label(), object, MAX_INFO_BYTES).await?;
+        let stored: StoredInfo<SnapshotInfo> = parse_json(&bytes, &path, NEWEST_SNAPSHOT_VERSION)?;
+        let info = &stored.info;
+        if info.label != snapshot.label() || info.timestamp != object.timestamp {
+            let text = format!("'{path}' describes snapshot '{}' of {}: it was moved", info.label, info.timestamp);
+            return Err(Error::corrupt(text));
+        }
+        Ok(stored)
+    }
+
+    /// Reads an info that a listing showed. `NotFound` only if a new listing agrees that it is gone.
+    pub(crate) async fn read_listed(&self, id: &SnapshotId, info: &SnapshotObject) -> Result<StoredInfo<SnapshotInfo>> {
+        if let Some(stored) = if_present(self.read_stored_info(id, info).await)? {
+            return Ok(stored);
+        }
+        let is_listed = self.objects_of(id).await?.contains(info);
+        let path = self.layout.path_of(id, info);
+        match is_listed {
+            true => if_present(self.read_stored_info(id, info).await)?
+                .ok_or_else(|| Error::invalid(format!("the storage lists '{path}', but does not find it"))),
+            false => Err(Error::not_found(format!("'{path}' was deleted"))),
+        }
+    }
+
+    /// The content of an object, checked against the BLAKE3 in its name.
+    pub(crate) async fn read_object(
+        &self,
+        label: &str,
+        object: &SnapshotObject,
+        limit: u64,
+    ) -> Result<(String, Bytes)> {
+        let path = self.layout.snapshot_object(label, &object.name());
+        let bytes = read_all(&*self.store, &path, limit).await.context(|| format!("read '{path}'"))?;
+        if Checksum::of(&bytes) != object.checksum {
+            return Err(Error::corrupt(format!("'{path}' does not match the BLAKE3 in its name")));
+        }
+        Ok((path, bytes))
+    }
+
+    /// The objects with a snapshot's label and timestamp, except its guard.
+    pub(crate) async fn objects_of(&self, snapshot: &SnapshotId) -> Result<Vec<SnapshotObject>> {
+        let objects = self.folder(snapshot.label()).await?.into_iter().map(|(object, _)| object);
+        Ok(objects.filter(|object| object.timestamp == snapshot.timestamp()).collect())
+    }
+
+    /// The objects in the folder of a label, except guards.
+    pub(crate) async fn folder(&self, label: &str) -> Result<Folder> {
+        self.listing(label).await.map(without_guards)
+    }
+
+    pub(crate) async fn listing(&self, label: &str) -> Result<Vec<(SnapshotObject, Stat)>> {
+        Ok(self.label_folder(label).await?.objects)
+    }
+}
+
+pub(crate) fn without_guards(listing: Vec<(SnapshotObject, Stat)>) -> Folder {
+    listing.into_iter().filter(|(object, _)| !object.is_guard()).map(|(object, stat)| (object, stat.bytes)).collect()
+}
+
+/// The infos of a label by timestamp; one without any is incomplete.
+pub(crate) fn infos(folder: Folder) -> BTreeMap<String, Vec<SnapshotObject>> {
+    let mut infos: BTreeMap<String, Vec<SnapshotObject>> = BTreeMap::new();
+    for (object, _) in folder {
+        let of_timestamp = infos.entry(object.timestamp.clone()).or_default();
+        if object.kind == ObjectKind::Info {
+            of_timestamp.push(object);
+        }
+    }
+    infos
+}
+
+pub(crate) fn entry(label: &str, timestamp: String, infos: &[SnapshotObject]) -> SnapshotEntry {
+    let status = match infos {
+        [] => SnapshotStatus::Incomplete,
+        [_] => SnapshotStatus::Complete,
+        _ => SnapshotStatus::Contested,
+    };
+    SnapshotEntry { label: label.to_owned(), timestamp, status }
+}

@@ -1,0 +1,122 @@
+//! Reads the objects under one label and timestamp to collect the evidence that [`crate::read::ownership`] decides on.
+
+use crate::format::checksum::Checksum;
+use crate::format::info::{DropMarker, MAX_INFO_BYTES, SnapshotInfo, parse_json};
+use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
+use crate::format::meta::{MAX_META_BYTES, SnapshotMeta};
+use crate::read::ownership::{Evidence, Surveyed};
+use crate::repository::Repository;
+use crate::{FORMAT_VERSION, NEWEST_SNAPSHOT_VERSION};
+use coffer_stdx::error::Context;
+use coffer_stdx::{ErrorKind, Result};
+use coffer_store::read_all;
+use futures::FutureExt;
+use std::collections::BTreeSet;
+
+impl Repository {
+    /// Reads every object with the snapshot's label and timestamp. Objects deleted concurrently are left out.
+    pub(crate) async fn survey(&self, snapshot: &SnapshotId) -> Result<Vec<Surveyed>> {
+        let mut reads = Vec::new();
+        for (object, _) in self.folder(snapshot.label()).await? {
+            if object.timestamp == snapshot.timestamp() {
+                let (repository, snapshot) = (self.clone(), snapshot.clone());
+                reads
+                    .push(async move { repository.survey_object(&snapshot, object).await.map(Vec::from_iter) }.boxed());
+            }
+        }
+        let mut folder: Vec<Surveyed> = self.gather(reads.into_iter()).await?;
+        // A salvaged prefix may itself be damaged, so it counts only when an intact object confirms it.
+        let intact = folder.iter().filter(|found| !found.damaged);
+        let confirmed: BTreeSet<PackPrefix> = intact.flat_map(|found| found.evidence.jobs.clone()).collect();
+        for found in &mut folder {
+            found.evidence.jobs.retain(|job| confirmed.contains(job));
+        }
+        Ok(folder)
+    }
+
+    pub(crate) async fn survey_object(
+        &self,
+        snapshot: &SnapshotId,
+        object: SnapshotObject,
+    ) -> Result<Option<Surveyed>> {
+        let mut salvaged = Evidence::default();
+        let read = if let ObjectKind::Manifest(_) = object.kind {
+            self.evidence_of_part(snapshot, &object.name()).await.map(Some)
+        } else {
+            let path = self.layout.snapshot_object(snapshot.label(), &object.name());
+            let limit = if object.kind == ObjectKind::Meta { MAX_META_BYTES } else { MAX_INFO_BYTES };
+            read_all(&*self.store, &path, limit).await.context(|| format!("read '{path}'")).and_then(|bytes| {
+                if Checksum::of(&bytes) == object.checksum {
+                    return evidence_of_json(snapshot, object.kind, &bytes, &path);
+                }
+                salvaged = salvage(&bytes);
+                Ok(None)
+            })
+        };
+        let intact = match read {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::Corrupt => None,
+            read => read?,
+        };
+        Ok(Some(Surveyed { object, damaged: intact.is_none(), evidence: intact.unwrap_or(salvaged) }))
+    }
+
+    pub(crate) async fn evidence_of_part(&self, snapshot: &SnapshotId, name: &str) -> Result<Evidence> {
+        let mut reader = self.manifest(snapshot, name).await?;
+        let mut evidence = Evidence::default();
+        while let Some(tablet) = reader.next().await? {
+            evidence.tablets.insert(tablet.tablet_id);
+            for file in tablet.files() {
+                evidence.packs.insert(file.pack_id()?);
+            }
+        }
+        evidence.jobs = match reader.job() {
+            Some(job) => [job].into(),
+            None => evidence.packs.iter().map(PackId::prefix).collect(),
+        };
+        Ok(evidence)
+    }
+}
+
+/// `None` for an info that was copied here from another snapshot.
+fn evidence_of_json(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8], path: &str) -> Result<Option<Evidence>> {
+    let mut shared = BTreeSet::new();
+    let (prefixes, names) = match kind {
+        ObjectKind::Info => {
+            let info: SnapshotInfo = parse_json(bytes, path, NEWEST_SNAPSHOT_VERSION)?;
+            if info.label != snapshot.label() || info.timestamp != snapshot.timestamp() {
+                return Ok(None);
+            }
+            shared = info.shared_prefixes.iter().flatten().map(|prefix| prefix.parse()).collect::<Result<_>>()?;
+            (vec![info.pack_prefix], info.manifests.into_iter().map(|part| part.name).chain([info.meta.name]).collect())
+        }
+        ObjectKind::Drop => {
+            let marker: DropMarker = parse_json(bytes, path, FORMAT_VERSION)?;
+            (marker.pack_prefixes, marker.objects)
+        }
+        _ => return Ok(Some(evidence_of_meta(&parse_json(bytes, path, NEWEST_SNAPSHOT_VERSION)?))),
+    };
+    let jobs = prefixes.iter().map(|prefix| prefix.parse()).collect::<Result<_>>()?;
+    Ok(Some(Evidence { jobs, shared, names, ..Evidence::default() }))
+}
+
+pub(crate) fn evidence_of_meta(meta: &SnapshotMeta) -> Evidence {
+    let partitions = meta.tables.iter().flat_map(|table| &table.partitions);
+    Evidence {
+        jobs: meta.pack_prefix.parse::<PackPrefix>().into_iter().collect(),
+        tablets: partitions.flat_map(|partition| partition.tablets.iter().copied()).collect(),
+        ..Evidence::default()
+    }
+}
+
+/// Finds the pack prefix and the object names that are still legible in damaged JSON. Both are random, so damage does not
+/// turn them into another job's.
+fn salvage(bytes: &[u8]) -> Evidence {
+    let text = String::from_utf8_lossy(bytes);
+    let prefixes = text.split("\"pack_prefix\":\"").skip(1);
+    Evidence {
+        jobs: prefixes.filter_map(|rest| rest.split('"').next()?.parse().ok()).collect(),
+        names: text.split('"').filter_map(SnapshotObject::parse).map(|object| object.name()).collect(),
+        ..Evidence::default()
+    }
+}

@@ -1,0 +1,380 @@
+//! A repository that is open: created or attached, and proven to be one.
+//!
+//! Creating: probe (write, read back, delete a small object), then put `__repo_info` under the condition that there is
+//! none. Who loses that race, and who finds one from before, attaches to it. A crash between the two leaves at most the
+//! probe object, which nobody reads. An encrypted repository gets its key object before `__repo_info`; after a crash in
+//! between, the same passphrase attaches to it.
+//!
+//! `__repo_info` is the oldest object, so a bucket lifecycle rule expires or archives it first. It holds only default settings,
+//! so a folder with a complete snapshot opens without it. A bare mount point has neither.
+
+pub(crate) mod objects;
+mod put;
+
+use crate::crypto::unlock::{not_encrypted, read_key, read_keys, unlock};
+use crate::crypto::{Credential, Encrypted, KeyObject, MAGIC, MAX_KEY_OBJECT_BYTES, MasterKey};
+use crate::format::checksum::Checksum;
+use crate::format::info::{MAX_REPO_INFO_BYTES, RepositoryInfo, to_json_within};
+use crate::format::layout::{Layout, ObjectKind, PackId, SnapshotId};
+use crate::format::manifest_reader::ManifestReader;
+use crate::format::pack::{self, BlobEntry};
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::lock::{LockMode, LockSupport};
+use coffer_store::{ByteStream, PutOptions, Store, from_bytes, read_all};
+use futures::TryStreamExt;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// How [`Repository::create`] came by the repository.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Opened {
+    /// It is new.
+    Created,
+    /// It was there: made by another cluster, or by this one before.
+    Attached,
+}
+
+/// How long new snapshots are locked with S3 Object Lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ObjectLock {
+    /// Who can lift a lock early.
+    pub mode: LockMode,
+    /// Counted from the commit.
+    pub period_ms: u64,
+}
+
+/// A repository. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Repository {
+    /// Encrypts and decrypts if there is a master key.
+    pub(crate) store: Arc<dyn Store>,
+    /// The storage itself.
+    pub(crate) raw: Arc<dyn Store>,
+    master: Option<MasterKey>,
+    pub(crate) layout: Layout,
+    info: RepositoryInfo,
+    /// Whether `__repo_info` exists.
+    info_is_stored: bool,
+    pub(crate) lists_by_folder: bool,
+    pub(crate) object_lock: Option<ObjectLock>,
+    /// Whether deletes remove object versions and respect locks; see `object_lock`.
+    pub(crate) purges: bool,
+    /// Whether objects can be locked although the repository was not; see `object_lock`.
+    pub(crate) lock_support: LockSupport,
+}
+
+/// What a folder holds apart from `__repo_info`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Traces {
+    Nothing,
+    /// A complete snapshot that is not encrypted.
+    Plain,
+    /// A key object, or a complete snapshot that is encrypted.
+    Encrypted,
+}
+
+impl Repository {
+    /// Prove that the location can be written, read and deleted from, then create the plain repository `name` there, or
+    /// attach to it when it exists.
+    pub async fn create(store: Arc<dyn Store>, name: &str, now_ms: u64) -> Result<(Repository, Opened)> {
+        Repository::create_with(store, name, now_ms, &Credential::None).await
+    }
+
+    /// Like [`Repository::create`]. With a passphrase a new repository is encrypted, and an existing one must be.
+    pub async fn create_with(
+        store: Arc<dyn Store>,
+        name: &str,
+        now_ms: u64,
+        credential: &Credential,
+    ) -> Result<(Repository, Opened)> {
+        let layout = Layout::new(name)?;
+        probe(&*store, &layout).await.context(|| format!("repository '{name}' cannot use its location"))?;
+        let mut new_key = None;
+        let (repository, opened) = match (Repository::find(&store, name, credential).await?, credential) {
+            (Some(found), _) => (found, Opened::Attached),
+            (None, Credential::None) => (Repository::with_defaults(Arc::clone(&store), name, now_ms)?, Opened::Created),
+            (None, Credential::Passphrase(passphrase)) => {
+                let master = MasterKey::generate()?;
+                new_key = Some(put_key(&*store, &layout, &KeyObject::wrap(&master, passphrase).await?).await?);
+                (Repository::with_defaults(Arc::clone(&store), name, now_ms)?.encrypted(master)?, Opened::Created)
+            }
+            (None, Credential::MasterKey(_)) => return Err(not_there(name, &layout)),
+        };
+        if opened == Opened::Attached {
+            repository.check_not_downgraded().await?;
+        }
+        match repository.store_info().await {
+            Ok(()) => Ok((Repository { info_is_stored: true, ..repository }, opened)),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                if let (Some(path), Stored::Info(winner)) = (new_key, read_info(&*store, &layout, name).await?)
+                    && winner.key_id() != repository.info.key_id()
+                {
+                    store.delete(&path, false).await.context(|| format!("delete '{path}'"))?;
+                }
+                Repository::open_with(store, name, credential).await.map(|repository| (repository, Opened::Attached))
+            }
+            Err(error) => Err(error).context(|| format!("create repository '{name}'")),
+        }
+    }
+
+    /// Attach to the plain repository `name`, which must exist. Reads one small object.
+    pub async fn open(store: Arc<dyn Store>, name: &str) -> Result<Repository> {
+        Repository::open_with(store, name, &Credential::None).await
+    }
+
+    /// Like [`Repository::open`], for a plain or an encrypted repository. A missing or wrong key is `Denied`, a passphrase for
+    /// a plain repository `Invalid`, and a damaged or missing key object `Corrupt`.
+    pub async fn open_with(store: Arc<dyn Store>, name: &str, credential: &Credential) -> Result<Repository> {
+        let layout = Layout::new(name)?;
+        let (mut found, mut tried) = (Repository::find(&store, name, credential).await?, 1);
+        while found.is_none() && store.take_other_way(tried) {
+            (found, tried) = (Repository::find(&store, name, credential).await?, tried + 1);
+        }
+        found.ok_or_else(|| not_there(name, &layout))
+    }
+
+    /// A plain handle that assumes the default settings and has not looked at the store.
+    pub(crate) fn with_defaults(store: Arc<dyn Store>, name: &str, created_ms: u64) -> Result<Repository> {
+        Ok(Repository {
+            raw: Arc::clone(&store),
+            store,
+            master: None,
+            layout: Layout::new(name)?,
+            info: RepositoryInfo::new(name, created_ms),
+            info_is_stored: false,
+            lists_by_folder: false,
+            object_lock: None,
+            purges: false,
+            lock_support: LockSupport::Absent,
+        })
+    }
+
+    fn encrypted(self, master: MasterKey) -> Result<Repository> {
+        let store = Arc::new(Encrypted::new(Arc::clone(&self.raw), self.layout.clone(), master.clone()));
+        Ok(Repository { store, info: self.info.encrypted(&master.id()?), master: Some(master), ..self })
+    }
+
+    async fn find(store: &Arc<dyn Store>, name: &str, credential: &Credential) -> Result<Option<Repository>> {
+        let mut found = Repository::with_defaults(Arc::clone(store), name, 0)?;
+        let stored = read_info(&**store, &found.layout, name).await?;
+        found.info_is_stored = !matches!(stored, Stored::Missing);
+        let is_encrypted = match stored {
+            Stored::Info(info) => {
+                found.info = info;
+                found.info.key_id().is_some()
+            }
+            Stored::Missing | Stored::Archived => match found.traces().await? {
+                Traces::Nothing if !found.info_is_stored => return Ok(None),
+                traces => traces == Traces::Encrypted,
+            },
+        };
+        match credential {
+            _ if is_encrypted => {
+                let master = unlock(&**store, &found.layout, found.info.key_id(), credential).await?;
+                found.encrypted(master).map(Some)
+            }
+            Credential::None => Ok(Some(found)),
+            Credential::Passphrase(_) => Err(not_encrypted(&found.layout, found.traces().await? == Traces::Encrypted)),
+            Credential::MasterKey(_) => Err(not_encrypted(&found.layout, true)),
+        }
+    }
+
+    pub(crate) async fn traces(&self) -> Result<Traces> {
+        if !read_keys(&*self.raw, &self.layout).await?.is_empty() {
+            return Ok(Traces::Encrypted);
+        }
+        for label in self.labels().await? {
+            let folder = self.folder(&label).await?;
+            let Some((info, _)) = folder.iter().find(|(object, _)| object.kind == ObjectKind::Info) else { continue };
+            let path = self.layout.snapshot_object(&label, &info.name());
+            return match slice(&*self.raw, &path, 0..MAGIC.len() as u64).await {
+                Ok(start) if start == MAGIC => Ok(Traces::Encrypted),
+                Err(error) if error.kind().is_transient() => Err(error),
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                _ => Ok(Traces::Plain),
+            };
+        }
+        Ok(Traces::Nothing)
+    }
+
+    /// Refuses a plain handle on a folder with key objects or encrypted snapshots. It takes listings, so it runs only when a
+    /// cluster attaches.
+    pub async fn check_not_downgraded(&self) -> Result<()> {
+        if !self.is_encrypted() && self.traces().await? == Traces::Encrypted {
+            return Err(not_encrypted(&self.layout, true));
+        }
+        Ok(())
+    }
+
+    /// Whether objects are encrypted before they reach the store.
+    pub fn is_encrypted(&self) -> bool {
+        self.master.is_some()
+    }
+
+    /// The key that opens this repository again without Argon2; `None` if it is plain.
+    pub fn master_key(&self) -> Option<&MasterKey> {
+        self.master.as_ref()
+    }
+
+    /// Writes `__repo_info` if the repository was opened without it. `AlreadyExists` when another writer was first.
+    pub async fn store_info(&self) -> Result<()> {
+        if self.info_is_stored {
+            return Ok(());
+        }
+        let options = PutOptions { create_new: true, length_hint: None };
+        let bytes = to_json_within(&self.info, MAX_REPO_INFO_BYTES, "the description of the repository")?;
+        self.store.put_metadata(&self.layout.repo_info(), from_bytes(bytes), options).await.map(drop)
+    }
+
+    /// [`Repository::open`] for a job, which saw it there when it began: one that is not found is `Unavailable`, as its file
+    /// system may only be unmounted.
+    pub async fn reopen(store: Arc<dyn Store>, name: &str) -> Result<Repository> {
+        Repository::reopen_with(store, name, &Credential::None).await
+    }
+
+    /// [`Repository::reopen`] for a plain or an encrypted repository.
+    pub async fn reopen_with(store: Arc<dyn Store>, name: &str, credential: &Credential) -> Result<Repository> {
+        Repository::open_with(store, name, credential).await.map_err(|error| match error.kind() {
+            ErrorKind::NotFound => Error::unavailable(format!("{error}; it existed earlier: is it mounted?")),
+            _ => error,
+        })
+    }
+
+    /// Fail as [`Repository::reopen`] would now.
+    pub async fn check_there(&self) -> Result<()> {
+        match self.store.stat(&self.layout.repo_info()).await {
+            // Reading tries other brokers, and S3 says more about a refusal then.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => {
+                let credential = self.master.clone().map_or(Credential::None, Credential::MasterKey);
+                Repository::reopen_with(Arc::clone(&self.raw), &self.info.name, &credential).await.map(drop)
+            }
+            looked => looked.map(drop),
+        }
+    }
+
+    /// The same repository through another connection to its storage. Makes no request.
+    pub fn through(&self, store: Arc<dyn Store>) -> Result<Repository> {
+        let plain = Repository { raw: Arc::clone(&store), store, ..self.clone() };
+        match self.master.clone() {
+            Some(master) => plain.encrypted(master),
+            None => Ok(plain),
+        }
+    }
+
+    /// Declares that a recursive listing costs a request per folder, as on HDFS. Only the pack folders in use are then listed.
+    pub fn listing_by_folder(self, lists_by_folder: bool) -> Repository {
+        Repository { lists_by_folder, ..self }
+    }
+
+    /// What `__repo_info` says.
+    pub fn info(&self) -> &RepositoryInfo {
+        &self.info
+    }
+
+    /// The paths.
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Read a manifest part.
+    pub async fn manifest(&self, snapshot: &SnapshotId, name: &str) -> Result<ManifestReader> {
+        let path = self.layout.snapshot_object(snapshot.label(), name);
+        // The name is checked before it becomes part of a request.
+        crate::format::layout::checksum_in(name, "a manifest part")?;
+        let body = self.store.get(&path, None).await.context(|| format!("read manifest '{path}'"))?;
+        ManifestReader::new(body, snapshot, name, path)
+    }
+
+    /// Bytes of a pack; the caller checks blobs against their BLAKE3.
+    pub async fn read_pack(&self, pack: &PackId, range: Range<u64>) -> Result<ByteStream> {
+        let path = self.layout.pack(pack);
+        self.store.get(&path, Some(range)).await.context(|| format!("read pack '{path}'"))
+    }
+
+    /// What the trailer of a pack lists: for tools, a restore needs only the manifest.
+    pub async fn pack_entries(&self, pack: &PackId) -> Result<Vec<BlobEntry>> {
+        let path = self.layout.pack(pack);
+        let size = self.store.stat(&path).await?.bytes;
+        let footer_at = size.saturating_sub(pack::FOOTER_BYTES);
+        let footer = pack::parse_footer(&self.slice(&path, footer_at..size).await?, size, &path)?;
+        let header = self.slice(&path, 0..pack::HEADER_BYTES).await?;
+        let trailer = self.slice(&path, footer.trailer_offset..footer_at).await?;
+        pack::parse_trailer(&header, &trailer, &footer, &path)
+    }
+
+    pub(crate) async fn slice(&self, path: &str, range: Range<u64>) -> Result<Vec<u8>> {
+        slice(&*self.store, path, range).await
+    }
+}
+
+async fn slice(store: &dyn Store, path: &str, range: Range<u64>) -> Result<Vec<u8>> {
+    let mut body = store.get(path, Some(range.clone())).await?;
+    let mut bytes = Vec::new();
+    while let Some(chunk) = body.try_next().await? {
+        bytes.extend_from_slice(&chunk);
+        if bytes.len() as u64 > range.end - range.start {
+            return Err(Error::corrupt(format!("'{path}': more bytes than asked for")));
+        }
+    }
+    Ok(bytes)
+}
+
+fn not_there(name: &str, layout: &Layout) -> Error {
+    Error::not_found(format!(
+        "repository '{name}' is not at its location: '{}' does not exist; check location and name. If a bucket lifecycle \
+         rule expired it, remove the rule, then DROP REPOSITORY and CREATE REPOSITORY again, which deletes no data",
+        layout.repo_info()
+    ))
+}
+
+/// Writes a key object, reads it back, and returns its path.
+pub(crate) async fn put_key(store: &dyn Store, layout: &Layout, key: &KeyObject) -> Result<String> {
+    let bytes = to_json_within(key, MAX_KEY_OBJECT_BYTES, "the key object")?;
+    let checksum = Checksum::of(&bytes);
+    let (path, options) =
+        (layout.key(&checksum), PutOptions { create_new: false, length_hint: Some(bytes.len() as u64) });
+    store.put_metadata(&path, from_bytes(bytes), options).await.context(|| format!("write '{path}'"))?;
+    read_key(store, &path, checksum).await.map(|_| path)
+}
+
+/// What is at the path of `__repo_info`.
+enum Stored {
+    Info(RepositoryInfo),
+    /// It exists but refuses reads.
+    Archived,
+    Missing,
+}
+
+async fn read_info(store: &dyn Store, layout: &Layout, name: &str) -> Result<Stored> {
+    let path = layout.repo_info();
+    let bytes = match read_all(store, &path, MAX_REPO_INFO_BYTES).await {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Stored::Missing),
+        Err(error) if error.kind() == ErrorKind::Invalid && store.stat(&path).await.is_ok() => {
+            return Ok(Stored::Archived);
+        }
+        Err(error) => return Err(error).context(|| format!("read '{path}' of repository '{name}'")),
+    };
+    let info = RepositoryInfo::parse(&bytes, &path)?;
+    if info.name != name {
+        let text =
+            format!("'{path}' belongs to a repository named '{}', not '{name}': the folder was renamed", info.name);
+        return Err(Error::invalid(text));
+    }
+    Ok(Stored::Info(info))
+}
+
+/// Write, read back and delete a small object.
+async fn probe(store: &dyn Store, layout: &Layout) -> Result<()> {
+    let unique = uuid::Uuid::new_v4().simple().to_string();
+    let path = layout.probe(&unique);
+    let options = PutOptions { create_new: true, length_hint: Some(unique.len() as u64) };
+    store.put(&path, from_bytes(unique.clone()), options).await.context(|| format!("write '{path}'"))?;
+    let read = read_all(store, &path, MAX_REPO_INFO_BYTES).await.context(|| format!("read back '{path}'"));
+    let deleted = store.delete(&path, false).await.context(|| format!("delete '{path}'"));
+    if read? != unique.as_bytes() {
+        return Err(Error::corrupt(format!("'{path}' read back differently than it was written")));
+    }
+    deleted
+}

@@ -1,0 +1,102 @@
+//! Commits a snapshot and confirms that no concurrent DROP or PRUNE can take its objects; see [`crate::protect::intent`].
+
+use crate::FORMAT_VERSION;
+use crate::format::info::{DropMarker, MAX_INFO_BYTES, Origin, SnapshotInfo, StoredInfo, parse_json};
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId};
+use crate::read::snapshots::Folder;
+use crate::repository::Repository;
+use crate::repository::objects::{concurrently, if_present};
+use crate::write::references::{References, Unusable};
+use crate::write::writer::check_complete;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result};
+use futures::{FutureExt, join, try_join};
+
+const ADVICE: &str = "This happens when a job is paused for longer than repository_lease_s, or when files are deleted or \
+                      changed from outside. Run the backup again";
+
+impl Repository {
+    /// Writes the info, with `totals` and `shared_prefixes` taken from the manifests. Idempotent. Only after it succeeds may
+    /// the backup be reported as finished. After a failure the info may exist: retry, or call [`Repository::withdraw`].
+    pub async fn commit(&self, mut info: SnapshotInfo, origin: Origin, bases: &[SnapshotId]) -> Result<()> {
+        let (id, own) = (info.id()?, info.pack_prefix.parse::<PackPrefix>()?);
+        let names = info.manifests.iter().map(|part| part.name.clone()).collect();
+        let parts = concurrently(names, |name| self.references_of(id.clone(), name).boxed());
+        // Round trips dominate a small backup, so reads whose order does not matter run together.
+        let (own_folder, parts, unusable) = join!(self.check_own_folder(&info), parts, self.unusable_objects());
+        own_folder?;
+        let mut references = References::default();
+        parts.context(|| format!("commit snapshot {id}"))?.iter().for_each(|part| references.include(part));
+        let shared: Vec<String> =
+            references.jobs().iter().filter(|job| **job != own).map(ToString::to_string).collect();
+        let reused_bytes =
+            references.packs.iter().filter(|(pack, _)| pack.prefix() != own).map(|(_, usage)| usage.bytes).sum();
+        // The first check keeps a broken snapshot from appearing. Only the second one is free of races.
+        self.check_references(&info, &references, &unusable?).await?;
+        if !shared.is_empty() || origin.incremental || origin.schedule.is_some() {
+            self.put_guard(&id).await?;
+        }
+        (info.totals, info.shared_prefixes) = (references.totals, Some(shared));
+        self.write_stored_info(&StoredInfo { info: &info, origin, reused_bytes }).await?;
+        // Announced deletions must be read before the objects are looked for.
+        let drops = concurrently(bases.to_vec(), |base| self.check_no_unannounced_drop(base).boxed());
+        let (_, unusable) = try_join!(drops, self.unusable_objects())?;
+        let (packs, own_folder) =
+            join!(self.check_references(&info, &references, &unusable), self.check_own_folder(&info));
+        packs.and(own_folder)?;
+        self.lock_snapshot(&info, references.packs.keys().copied().collect()).await
+    }
+
+    /// A commit that is repeated after a fail-over must not bring back a snapshot that was dropped in between.
+    async fn check_own_folder(&self, info: &SnapshotInfo) -> Result<()> {
+        let (id, folder) = (info.id()?, self.folder(&info.label).await?);
+        if self.drop_markers(&id, &folder).await?.iter().any(|marker| marker.pack_prefixes.contains(&info.pack_prefix))
+        {
+            return Err(Error::conflict(format!(
+                "cannot commit snapshot {id}: it is being dropped. Run the backup again"
+            )));
+        }
+        check_complete(info, &folder).map_err(|error| Error::new(error.kind(), format!("{error}. {ADVICE}")))
+    }
+
+    async fn check_references(&self, info: &SnapshotInfo, references: &References, unusable: &Unusable) -> Result<()> {
+        let stored = self.packs_of(&references.jobs()).await?;
+        let pack = references.unusable(unusable, &stored).first().map(|pack| self.layout.pack(pack));
+        let lost = pack.or_else(|| {
+            let names = info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]);
+            names
+                .map(|name| self.layout.snapshot_object(&info.label, name))
+                .find(|path| unusable.deletions.objects.contains(path))
+        });
+        let Some(path) = lost else { return Ok(()) };
+        self.check_there().await?;
+        Err(Error::conflict(format!(
+            "cannot commit snapshot '{}': '{path}' is missing, truncated, damaged or being deleted. {ADVICE}",
+            info.label
+        )))
+    }
+
+    /// Coffer 0.1.0 writes no intent. A drop that it began before the base was guarded shows only in its marker.
+    async fn check_no_unannounced_drop(&self, base: SnapshotId) -> Result<()> {
+        let markers = self.drop_markers(&base, &self.folder(base.label()).await?).await?;
+        if markers.iter().all(|marker| marker.nonce.is_some()) {
+            return Ok(());
+        }
+        Err(Error::conflict(format!(
+            "cannot commit the backup: an older Coffer is dropping its base, snapshot {base}. Run the backup again"
+        )))
+    }
+
+    async fn drop_markers(&self, id: &SnapshotId, folder: &Folder) -> Result<Vec<DropMarker>> {
+        let mut markers = Vec::new();
+        for (object, _) in folder {
+            if object.kind == ObjectKind::Drop
+                && object.timestamp == id.timestamp()
+                && let Some((path, bytes)) = if_present(self.read_object(id.label(), object, MAX_INFO_BYTES).await)?
+            {
+                markers.push(parse_json(&bytes, &path, FORMAT_VERSION)?);
+            }
+        }
+        Ok(markers)
+    }
+}

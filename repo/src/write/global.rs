@@ -1,0 +1,106 @@
+//! Global snapshots, which hold a cluster's accounts and definitions instead of tables.
+//!
+//! They are ordinary snapshots without a database or packs, so listing, holds, drops and verification need no special case.
+
+use crate::GLOBAL_SNAPSHOT_VERSION;
+use crate::format::checksum::Checksum;
+use crate::format::info::{Content, MetaRef, Origin, SnapshotInfo, Totals, parse_json, to_json_within};
+use crate::format::layout::{ObjectKind, PackPrefix, SnapshotId, SnapshotObject, checksum_in};
+use crate::format::meta::{MAX_META_BYTES, SnapshotMeta};
+use crate::protect::lease::{Lease, NewSnapshot};
+use crate::repository::Repository;
+use coffer_stdx::{Error, Result};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// Long enough to write two small objects.
+const LEASE_MS: u64 = 600_000;
+
+/// A global snapshot to write.
+#[derive(Debug, Clone)]
+pub struct NewGlobalSnapshot {
+    /// Label and timestamp.
+    pub id: SnapshotId,
+    /// Milliseconds since 1970 UTC.
+    pub backup_time_ms: u64,
+    /// The cluster that it describes.
+    pub cluster_id: String,
+    /// How it was requested.
+    pub origin: Origin,
+}
+
+#[derive(Serialize, Deserialize)]
+struct GlobalMeta<T> {
+    #[serde(flatten)]
+    meta: SnapshotMeta,
+    global: T,
+}
+
+impl SnapshotInfo {
+    /// Whether it describes a global snapshot.
+    pub fn is_global(&self) -> bool {
+        self.database.is_empty()
+    }
+}
+
+impl Repository {
+    /// Writes and commits a global snapshot. A crash leaves an incomplete one, which PRUNE removes once its lease has expired.
+    pub async fn write_global(&self, new: NewGlobalSnapshot, content: &(impl Serialize + Sync)) -> Result<()> {
+        let (id, job) = (new.id, PackPrefix::random());
+        let (format, pack_prefix) = (GLOBAL_SNAPSHOT_VERSION, job.to_string());
+        let meta = SnapshotMeta { format, tables: Vec::new(), views: Vec::new(), pack_prefix: pack_prefix.clone() };
+        let stored = GlobalMeta { meta, global: content };
+        let bytes = to_json_within(&stored, MAX_META_BYTES, "the global snapshot")?;
+        let object = SnapshotObject {
+            timestamp: id.timestamp().to_owned(),
+            kind: ObjectKind::Meta,
+            checksum: Checksum::of(&bytes),
+        };
+        let info = SnapshotInfo {
+            format,
+            label: id.label().to_owned(),
+            timestamp: id.timestamp().to_owned(),
+            backup_time_ms: new.backup_time_ms,
+            database: String::new(),
+            database_id: 0,
+            cluster_id: new.cluster_id,
+            content: Content::MetadataOnly,
+            tables: Vec::new(),
+            views: Vec::new(),
+            meta: MetaRef { name: object.name(), bytes: bytes.len() as u64 },
+            manifests: Vec::new(),
+            totals: Totals::default(),
+            pack_prefix,
+            shared_prefixes: None,
+        };
+        let (name, writes) = (format!("backup-{job}"), Some(NewSnapshot { snapshot: id.clone(), pack_prefix: job }));
+        let holder = format!("global backup of cluster {}", info.cluster_id);
+        self.put_lease(&name, &Lease { holder, duration_ms: LEASE_MS, writes, reads: Vec::new() }).await?;
+        let written = async {
+            self.put_small(&self.layout.path_of(&id, &object), bytes).await?;
+            self.commit(info, new.origin, &[]).await
+        };
+        let written = written.await;
+        if written.is_err() && self.delete_leftovers(&id, &job, &stored.meta).await.is_err() {
+            // The lease tells PRUNE and VERIFY that the remains belong to a failed job.
+            return written;
+        }
+        if let Err(error) = self.release_lease(&name).await {
+            tracing::warn!(%error, "cannot release the lease of a global backup; it will expire");
+        }
+        written
+    }
+
+    /// The content of a global snapshot.
+    pub async fn read_global<T: DeserializeOwned>(&self, info: &SnapshotInfo) -> Result<T> {
+        if !info.is_global() {
+            return Err(Error::invalid(format!(
+                "snapshot '{}' is a backup of database '{}', not a global snapshot: use RESTORE SNAPSHOT",
+                info.label, info.database
+            )));
+        }
+        let object = checksum_in(&info.meta.name, "the meta of a snapshot")?;
+        let (path, bytes) = self.read_object(info.id()?.label(), &object, MAX_META_BYTES).await?;
+        Ok(parse_json::<GlobalMeta<T>>(&bytes, &path, GLOBAL_SNAPSHOT_VERSION)?.global)
+    }
+}

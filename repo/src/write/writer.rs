@@ -1,0 +1,177 @@
+//! Writing a snapshot. The order lives here: packs, then manifest parts, then meta, then info. Each may be repeated:
+//! content decides the name, so a repeated write replaces an object by itself.
+//!
+//! A crash before [`Repository::write_info`] leaves an incomplete snapshot: no label is taken, nothing can be restored,
+//! [`Repository::delete_leftovers`] removes it. A crash after it leaves a complete one.
+
+use crate::format::checksum::Checksum;
+use crate::format::info::{MAX_INFO_BYTES, MetaRef, Origin, SnapshotInfo, StoredInfo, to_json, to_json_within};
+use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject, checksum_in};
+use crate::format::meta::SnapshotMeta;
+use crate::read::snapshots::Folder;
+use crate::repository::Repository;
+use crate::write::body::{Failure, PackBody};
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, ErrorKind, Result};
+use coffer_store::{ByteStream, PutOptions, from_bytes};
+use std::collections::{BTreeSet, HashMap};
+
+impl Repository {
+    /// Write one pack of `bytes` bytes; it must not exist. [`Repository::missing_pack`] confirms many of them at once.
+    pub async fn put_pack(&self, id: &PackId, body: PackBody, bytes: u64) -> Result<()> {
+        let path = self.layout.pack(id);
+        let failure = body.failure();
+        let options = PutOptions { create_new: true, length_hint: Some(bytes) };
+        self.put(&path, Box::pin(body), options, || failure.get()).await
+    }
+
+    /// The first of these packs that is missing or has another size. Takes one listing per folder, and the packs of one
+    /// upload task share a folder.
+    pub async fn missing_pack(&self, packs: &[(PackId, u64)]) -> Result<Option<PackId>> {
+        let folders: BTreeSet<String> = packs.iter().map(|(id, _)| self.layout.pack_folder(id)).collect();
+        let found = self.packs_in(folders.into_iter().collect()).await?;
+        Ok(packs.iter().find(|(id, bytes)| found.get(id).is_none_or(|stat| stat.bytes != *bytes)).map(|(id, _)| *id))
+    }
+
+    /// Whether a pack is there with this size.
+    pub async fn has_pack(&self, id: &PackId, bytes: u64) -> Result<bool> {
+        self.has_object(&self.layout.pack(id), bytes).await
+    }
+
+    /// Remove a pack, for instance one whose writing failed half-way in an unknown state.
+    pub async fn delete_pack(&self, id: &PackId) -> Result<()> {
+        let path = self.layout.pack(id);
+        self.store.delete(&path, false).await.context(|| format!("delete pack '{path}'"))
+    }
+
+    /// Write a manifest part under the name that [`crate::ManifestWriter::finish`] gave it.
+    pub async fn put_manifest(&self, snapshot: &SnapshotId, name: &str, body: ByteStream, bytes: u64) -> Result<()> {
+        let object = checksum_in(name, "a manifest part")?;
+        if !matches!(object.kind, ObjectKind::Manifest(_)) || object.timestamp != snapshot.timestamp() {
+            return Err(Error::bug(format!("'{name}' is not a manifest part of snapshot {snapshot}")));
+        }
+        self.put_object(snapshot, &object, body, bytes).await
+    }
+
+    /// Whether a manifest part is there with this size.
+    pub async fn has_manifest(&self, snapshot: &SnapshotId, name: &str, bytes: u64) -> Result<bool> {
+        checksum_in(name, "a manifest part")?;
+        self.has_object(&self.layout.snapshot_object(snapshot.label(), name), bytes).await
+    }
+
+    async fn has_object(&self, path: &str, bytes: u64) -> Result<bool> {
+        match self.store.stat(path).await {
+            Ok(found) => Ok(found.bytes == bytes),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error).context(|| format!("look for '{path}'")),
+        }
+    }
+
+    /// Write the catalog objects.
+    pub async fn write_meta(&self, snapshot: &SnapshotId, meta: &SnapshotMeta) -> Result<MetaRef> {
+        let bytes = meta.encode()?;
+        let object = object(snapshot, ObjectKind::Meta, &bytes);
+        let length = bytes.len() as u64;
+        self.put_object(snapshot, &object, from_bytes(bytes), length).await?;
+        Ok(MetaRef { name: object.name(), bytes: length })
+    }
+
+    /// Commit the snapshot. Refused when a part it names is missing or has another size, and when a complete snapshot
+    /// has the label already; when that is this very job's (its first try, before a crash), it counts as done.
+    ///
+    /// Two clusters may commit one label at the same moment: each looks again after it wrote, and takes its info back
+    /// when it sees another. As everybody writes before looking, at most one stays. The same look shows what was
+    /// unmounted or removed meanwhile. Both are `Unavailable`: the next try tells whether it is for good.
+    pub async fn write_info(&self, info: &SnapshotInfo) -> Result<String> {
+        self.write_info_as(info, None).await
+    }
+
+    /// Like [`Repository::write_info`], and records the name that the writing cluster uses for the repository.
+    pub async fn write_info_as(&self, info: &SnapshotInfo, repository_name: Option<&str>) -> Result<String> {
+        let origin = Origin { repository_name: repository_name.map(str::to_owned), ..Origin::default() };
+        self.write_stored_info(&StoredInfo { info, origin, reused_bytes: 0 }).await
+    }
+
+    pub(crate) async fn write_stored_info(&self, stored: &StoredInfo<&SnapshotInfo>) -> Result<String> {
+        let (info, snapshot) = (stored.info, stored.info.id()?);
+        let bytes = to_json_within(stored, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", info.label))?;
+        let object = object(&snapshot, ObjectKind::Info, &bytes);
+        let before = self.folder(&info.label).await?;
+        let committed = self.committed(&snapshot, info, &before).await?;
+        check_complete(info, &before)?;
+        if let Some(ours) = committed {
+            return Ok(ours);
+        }
+        let length = bytes.len() as u64;
+        self.put_object(&snapshot, &object, from_bytes(bytes), length).await?;
+        let after = self.folder(&info.label).await?;
+        let infos = after.iter().filter(|(other, _)| other.kind == ObjectKind::Info);
+        if !infos.eq([&(object.clone(), length)]) || check_complete(info, &after).is_err() {
+            let path = self.layout.snapshot_object(&info.label, &object.name());
+            self.delete(path, false).await.context(|| format!("withdraw snapshot {snapshot}"))?;
+            return Err(Error::unavailable(format!(
+                "snapshot {snapshot} was withdrawn because its folder changed during the commit: check that no other \
+                 cluster writes this label and that the repository stays mounted"
+            )));
+        }
+        Ok(object.name())
+    }
+
+    /// The name of the info when this job has committed already; an error when another has the label.
+    async fn committed(&self, snapshot: &SnapshotId, info: &SnapshotInfo, folder: &Folder) -> Result<Option<String>> {
+        let mut ours = None;
+        for (object, _) in folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info) {
+            if object.timestamp != info.timestamp
+                || self.read_info_object(snapshot, object).await?.pack_prefix != info.pack_prefix
+            {
+                return Err(taken(info));
+            }
+            ours = Some(object.name());
+        }
+        Ok(ours)
+    }
+
+    async fn put_object(
+        &self,
+        snapshot: &SnapshotId,
+        object: &SnapshotObject,
+        body: ByteStream,
+        bytes: u64,
+    ) -> Result<()> {
+        let path = self.layout.snapshot_object(snapshot.label(), &object.name());
+        let options = PutOptions { create_new: false, length_hint: Some(bytes) };
+        let (body, failure) = Failure::watch(body);
+        self.put(&path, body, options, || failure.get()).await
+    }
+}
+
+fn object(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8]) -> SnapshotObject {
+    SnapshotObject { timestamp: snapshot.timestamp().to_owned(), kind, checksum: Checksum::of(bytes) }
+}
+
+/// The object that a snapshot's catalog objects are written to.
+pub(crate) fn meta_object(snapshot: &SnapshotId, meta: &SnapshotMeta) -> Result<SnapshotObject> {
+    Ok(object(snapshot, ObjectKind::Meta, &to_json(meta)?))
+}
+
+fn taken(info: &SnapshotInfo) -> Error {
+    Error::already_exists(format!(
+        "label '{}' is already used by a complete snapshot in the repository: choose another label",
+        info.label
+    ))
+}
+
+/// Everything that an info names must be there in full before it is written.
+pub(crate) fn check_complete(info: &SnapshotInfo, folder: &Folder) -> Result<()> {
+    let sizes: HashMap<String, u64> = folder.iter().map(|(object, bytes)| (object.name(), *bytes)).collect();
+    let parts = info.manifests.iter().map(|part| (&part.name, part.bytes));
+    for (name, bytes) in parts.chain([(&info.meta.name, info.meta.bytes)]) {
+        if sizes.get(name) != Some(&bytes) {
+            return Err(Error::corrupt(format!(
+                "snapshot '{}' cannot be completed: '{name}' is not in the repository with its {bytes} bytes",
+                info.label
+            )));
+        }
+    }
+    Ok(())
+}
