@@ -17,7 +17,7 @@ use crate::body::Whole;
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::{ByteStream, Child, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store, body, path, s3};
 use async_trait::async_trait;
-use brokers::{Brokers, error_of};
+use brokers::{Brokers, Client, error_of};
 use bytes::Bytes;
 use coffer_proto::bulk::{self, Messages};
 use coffer_proto::channel::SMALL_OBJECT_BYTES;
@@ -30,7 +30,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 use upload::Upload;
 
 /// For one answer, or the first message of a stream; longer than a broker's own retries take.
@@ -69,6 +69,24 @@ impl RemoteStore {
 
     fn path_request(&self, path: &str) -> v1::PathRequest {
         v1::PathRequest { storage: Some(self.storage.clone()), path: path.to_owned(), one_level: false }
+    }
+
+    /// Sends a request that has one answer, trying the brokers in turn.
+    async fn call<M: Clone, T, F>(
+        &self,
+        message: M,
+        timeout: Duration,
+        send: impl Fn(Client, Request<M>) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let attempt = |client, _| {
+            let mut request = Request::new(message.clone());
+            request.set_timeout(timeout);
+            send(client, request)
+        };
+        Ok(self.brokers.ask(|| 0, attempt).await?.0.into_inner())
     }
 
     async fn put_to(
@@ -162,12 +180,6 @@ impl RemoteStore {
     }
 }
 
-fn within<T>(message: T, limit: Duration) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(limit);
-    request
-}
-
 fn info(info: v1::ObjectInfo) -> ObjectInfo {
     ObjectInfo { path: info.path, bytes: info.bytes, modified_ms: info.modified_ms }
 }
@@ -247,15 +259,10 @@ impl Store for RemoteStore {
 
     async fn stat(&self, path: &str) -> Result<ObjectInfo> {
         path::check(path)?;
-        let asked = self.brokers.ask(
-            || 0,
-            |mut client, _| {
-                let request = within(self.path_request(path), ANSWER_WITHIN);
-                async move { client.calls.stat(request).await }
-            },
-        );
-        let (answer, _) = asked.await.context(|| format!("stat '{path}'"))?;
-        Ok(info(answer.into_inner()))
+        let asked = self.call(self.path_request(path), ANSWER_WITHIN, |mut client, request| async move {
+            client.calls.stat(request).await
+        });
+        asked.await.map(info).context(|| format!("stat '{path}'"))
     }
 
     async fn list(&self, prefix: &str) -> Result<ObjectStream> {
@@ -294,14 +301,8 @@ impl Store for RemoteStore {
         path::check(path)?;
         let message = v1::DeleteRequest { storage: Some(self.storage.clone()), path: path.to_owned(), recursive };
         let limit = if recursive { REMOVE_WITHIN } else { ANSWER_WITHIN };
-        let asked = self.brokers.ask(
-            || 0,
-            |mut client, _| {
-                let request = within(message.clone(), limit);
-                async move { client.calls.delete(request).await }
-            },
-        );
-        asked.await.map(|_| ()).context(|| format!("delete '{path}'"))
+        let asked = self.call(message, limit, |mut client, request| async move { client.calls.delete(request).await });
+        asked.await.map(drop).context(|| format!("delete '{path}'"))
     }
 
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
@@ -309,14 +310,9 @@ impl Store for RemoteStore {
         path::check(to)?;
         let message =
             v1::RenameRequest { storage: Some(self.storage.clone()), from: from.to_owned(), to: to.to_owned() };
-        let asked = self.brokers.ask(
-            || 0,
-            |mut client, _| {
-                let request = within(message.clone(), REMOVE_WITHIN);
-                async move { client.calls.rename(request).await }
-            },
-        );
-        asked.await.map(|_| ()).context(|| format!("rename '{from}' to '{to}'"))
+        let asked =
+            self.call(message, REMOVE_WITHIN, |mut client, request| async move { client.calls.rename(request).await });
+        asked.await.map(drop).context(|| format!("rename '{from}' to '{to}'"))
     }
 
     fn may_be_mount_point(&self) -> bool {
@@ -330,27 +326,18 @@ impl Store for RemoteStore {
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         path::check(path)?;
         let message = self.path_request(path);
-        let asked = self.brokers.ask(
-            || 0,
-            |mut client, _| {
-                let request = within(message.clone(), ANSWER_WITHIN);
-                async move { client.calls.get_locks(request).await }
-            },
-        );
-        asked.await.map(|(answer, _)| answer.into_inner().into())
+        let asked = self
+            .call(message, ANSWER_WITHIN, |mut client, request| async move { client.calls.get_locks(request).await });
+        asked.await.map(Into::into)
     }
 
     async fn lock_support(&self, path: &str) -> Result<LockSupport> {
         path::check(path)?;
         let message = self.path_request(path);
-        let asked = self.brokers.ask(
-            || 0,
-            |mut client, _| {
-                let request = within(message.clone(), ANSWER_WITHIN);
-                async move { client.calls.get_lock_support(request).await }
-            },
-        );
-        asked.await.map(|(answer, _)| answer.into_inner().into())
+        let asked = self.call(message, ANSWER_WITHIN, |mut client, request| async move {
+            client.calls.get_lock_support(request).await
+        });
+        asked.await.map(Into::into)
     }
 
     async fn lock(&self, path: &str, retention: Retention) -> Result<()> {
@@ -360,27 +347,17 @@ impl Store for RemoteStore {
             path: path.to_owned(),
             retention: Some(retention.into()),
         };
-        let asked = self.brokers.ask(
-            || 0,
-            |mut client, _| {
-                let request = within(message.clone(), ANSWER_WITHIN);
-                async move { client.calls.lock(request).await }
-            },
-        );
+        let asked =
+            self.call(message, ANSWER_WITHIN, |mut client, request| async move { client.calls.lock(request).await });
         asked.await.map(drop)
     }
 
     async fn purge(&self, path: &str, recursive: bool) -> Result<u64> {
         path::check(path)?;
         let message = v1::DeleteRequest { storage: Some(self.storage.clone()), path: path.to_owned(), recursive };
-        let asked = self.brokers.ask(
-            || 0,
-            |mut client, _| {
-                let request = within(message.clone(), REMOVE_WITHIN);
-                async move { client.calls.purge(request).await }
-            },
-        );
-        asked.await.map(|(answer, _)| answer.into_inner().locked)
+        let asked =
+            self.call(message, REMOVE_WITHIN, |mut client, request| async move { client.calls.purge(request).await });
+        asked.await.map(|answer| answer.locked)
     }
 }
 
