@@ -113,20 +113,21 @@ impl Request {
             );
             return Failure { error: Error::invalid(message), code: String::new(), untold: false };
         }
+        let lacks_credentials = (self.has_role || !self.has_keys) && is_about_credentials(&chain);
         let (kind, what) = match error {
             // The SDK looks for credentials before it sends anything.
-            _ if self.has_role && is_about_credentials(&chain) => (
+            _ if lacks_credentials && self.has_role => (
                 without_credentials(&chain).0,
                 "no credentials: s3.role_arn cannot be assumed (check its trust policy, s3.external_id, s3.sts_endpoint and \
                  the source credentials)",
             ),
-            _ if !self.has_keys && is_about_credentials(&chain) => without_credentials(&chain),
+            _ if lacks_credentials => without_credentials(&chain),
             SdkError::ConstructionFailure(_) => (ErrorKind::Invalid, "the request cannot be made"),
             SdkError::TimeoutError(_) => (ErrorKind::Unavailable, "no answer in time"),
             _ => (ErrorKind::Unavailable, "it cannot be reached"),
         };
         let lower = chain.to_ascii_lowercase();
-        let advice = if what.starts_with("no credentials") {
+        let advice = if lacks_credentials {
             ""
         } else if self.bucket_in_host && lower.contains("lookup address") {
             "; the request used a virtual-hosted bucket name (bucket.host): for a server without those, such as MinIO \
