@@ -52,39 +52,118 @@ fn since(state: &State, command: &Command) -> u32 {
         Command::Write(_) | Command::DescribeBrokerLoad { .. } => ADOPTION,
         Command::SetProperties { properties, .. } if partition_retention::limit(properties).is_some() => ADOPTION,
         Command::CreateTable(new) if is_adopted(&new.schema, &new.properties) => ADOPTION,
-        Command::Define(Definition::ChangeTable(change)) if change.schema.is_extended() => ADOPTION,
-        Command::Define(Definition::CreateView(new)) if new.view.columns.iter().any(Column::is_extended) => ADOPTION,
         Command::CreateRestore(new)
             if new.targets.iter().any(|target| is_adopted(&target.table.schema, &target.table.properties)) =>
         {
             ADOPTION
         }
-        Command::Define(Definition::AlterDatabaseIf { .. }) => STANDBY,
-        Command::Define(Definition::CreateDatabase { properties, .. } | Definition::SetDatabase { properties, .. })
-            if database::is_on(properties, database::READ_ONLY) || database::is_on(properties, database::STANDBY) =>
-        {
-            STANDBY
-        }
         Command::CreateRestore(new) if new.standby_owner().is_some() => STANDBY,
         Command::RestoreGlobal { restore, .. } if restore.has_copies() => STANDBY,
-        Command::Define(Definition::ChangeTable(change)) if change.schema.has_widened_sums() => COLUMN_HISTORY,
         Command::CreateRestore(new) if new.options.needs_standby_rules() => STANDBY,
         Command::CreateRestore(new) if needs_column_history(state, new) => COLUMN_HISTORY,
         Command::CreateBackup(new) if new.incremental => INCREMENTAL,
         Command::JobTime { .. } | Command::DownloadAgain { .. } => WHOLE_BIN,
         Command::CreateRestore(new) if !new.options.reserves.is_empty() => WHOLE_BIN,
         Command::Verify { .. } | Command::RestoreGlobal { .. } => PROTECTION,
-        Command::Schedule { change, .. } => match change {
-            ScheduleChange::Create(spec) if spec.verifies() => PROTECTION,
-            ScheduleChange::Alter { properties, .. } if properties.contains_key(VERIFY_EVERY) => PROTECTION,
-            ScheduleChange::GlobalDone { .. } => PROTECTION,
-            ScheduleChange::Ledger(_) => RECOVERY,
-            _ => INCREMENTAL,
-        },
+        Command::Schedule { change, .. } => schedule_since(change),
         Command::CreateRepository(new) if new.properties.keys().any(|name| protects(name)) => PROTECTION,
         Command::AlterRepository(change) if change.properties.keys().any(|name| protects(name)) => PROTECTION,
         Command::Once { command, .. } => since(state, command),
-        _ => 0,
+        Command::Define(definition) => definition_since(definition),
+        // No wildcard: the compiler must ask for the version of each new command.
+        Command::Bootstrap { .. }
+        | Command::UseRules { .. }
+        | Command::CreateDatabase { .. }
+        | Command::DropDatabase { .. }
+        | Command::CreateTable(_)
+        | Command::DropTable { .. }
+        | Command::Truncate { .. }
+        | Command::SetProperties { .. }
+        | Command::AddBackends { .. }
+        | Command::DropBackends { .. }
+        | Command::Drain(_)
+        | Command::AddBrokers { .. }
+        | Command::DropBrokers { .. }
+        | Command::AdoptFrontend { .. }
+        | Command::AddFrontends { .. }
+        | Command::JoinFrontend { .. }
+        | Command::DropFrontends { .. }
+        | Command::CreateRepository(_)
+        | Command::AlterRepository(_)
+        | Command::AlterBrokers { .. }
+        | Command::DropRepository { .. }
+        | Command::Account(_)
+        | Command::SetUser { .. }
+        | Command::BeginTransaction { .. }
+        | Command::CommitTransaction { .. }
+        | Command::PrecommitTransaction { .. }
+        | Command::CommitDelete { .. }
+        | Command::MakeVisible { .. }
+        | Command::AbortTransaction { .. }
+        | Command::PurgeTransactions { .. }
+        | Command::CreateBackup(_)
+        | Command::AdvanceBackup { .. }
+        | Command::UploadDone { .. }
+        | Command::CreateRestore(_)
+        | Command::AdvanceRestore { .. }
+        | Command::MoveReplicas { .. }
+        | Command::DownloadDone { .. }
+        | Command::CancelJob { .. }
+        | Command::JobCleaned { .. }
+        | Command::PlanSweep { .. }
+        | Command::Sweep { .. }
+        | Command::Group(_) => 0,
+    }
+}
+
+/// The feature version that a schedule change needs.
+fn schedule_since(change: &ScheduleChange) -> u32 {
+    match change {
+        ScheduleChange::Create(spec) if spec.verifies() => PROTECTION,
+        ScheduleChange::Alter { properties, .. } if properties.contains_key(VERIFY_EVERY) => PROTECTION,
+        ScheduleChange::GlobalDone { .. } => PROTECTION,
+        ScheduleChange::Ledger(_) => RECOVERY,
+        ScheduleChange::Create(_)
+        | ScheduleChange::Alter { .. }
+        | ScheduleChange::Pause
+        | ScheduleChange::Resume
+        | ScheduleChange::Run
+        | ScheduleChange::Drop
+        | ScheduleChange::Advance { .. }
+        | ScheduleChange::Start { .. }
+        | ScheduleChange::NotStarted { .. }
+        | ScheduleChange::Retained { .. } => INCREMENTAL,
+    }
+}
+
+/// The feature version that a schema change needs.
+fn definition_since(definition: &Definition) -> u32 {
+    match definition {
+        Definition::ChangeTable(change) if change.schema.is_extended() => ADOPTION,
+        Definition::CreateView(new) if new.view.columns.iter().any(Column::is_extended) => ADOPTION,
+        Definition::AlterDatabaseIf { .. } => STANDBY,
+        Definition::CreateDatabase { properties, .. } | Definition::SetDatabase { properties, .. }
+            if database::is_on(properties, database::READ_ONLY) || database::is_on(properties, database::STANDBY) =>
+        {
+            STANDBY
+        }
+        Definition::ChangeTable(change) if change.schema.has_widened_sums() => COLUMN_HISTORY,
+        Definition::AddPartitions { .. }
+        | Definition::DropPartition { .. }
+        | Definition::RenameTable { .. }
+        | Definition::RenamePartition { .. }
+        | Definition::SetReplicas { .. }
+        | Definition::RenameDatabase { .. }
+        | Definition::CreateDatabase { .. }
+        | Definition::SetDatabase { .. }
+        | Definition::ChangeTable(_)
+        | Definition::ReplaceTable { .. }
+        | Definition::RecycleTable { .. }
+        | Definition::RecycleDatabase { .. }
+        | Definition::Recover { .. }
+        | Definition::Erase { .. }
+        | Definition::CreateView(_)
+        | Definition::DropView { .. } => 0,
     }
 }
 
