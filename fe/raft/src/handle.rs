@@ -2,7 +2,7 @@
 
 use crate::barrier::Barrier;
 use crate::core::Core;
-use crate::leadership::Leadership;
+use crate::leadership::{self, Leadership};
 use crate::peers::Peers;
 use crate::proposer::Proposer;
 use crate::request;
@@ -16,6 +16,7 @@ use coffer_fe_meta::feature_version;
 use coffer_fe_meta::limits;
 use coffer_fe_meta::state::State;
 use coffer_proto::v1::LeaderMark;
+use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ServerState};
@@ -180,6 +181,14 @@ impl Meta {
     /// Whether this frontend leads.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
+    }
+
+    /// Runs `work` once for each term in which this frontend leads, until `shutdown`.
+    ///
+    /// The future is dropped when the term ends, so it must be safe to cancel at every await. If it returns earlier, it is
+    /// not started again before the next term.
+    pub async fn while_leading<F: Future<Output = ()>>(&self, shutdown: &Shutdown, work: impl FnMut() -> F) {
+        shutdown.token().run_until_cancelled(leadership::each_term(self.leadership(), work)).await;
     }
 
     /// Where statements go that only the leader can do.

@@ -101,6 +101,25 @@ async fn caught_up(raft: &Raft<TypeConfig>) -> bool {
     applied.is_ok()
 }
 
+/// Starts `work` when a term as leader begins and drops it when that term ends. Returns when the channel closes.
+pub(super) async fn each_term<F: Future<Output = ()>>(
+    mut leadership: watch::Receiver<Leadership>,
+    mut work: impl FnMut() -> F,
+) {
+    loop {
+        let Ok(term) = leadership.wait_for(|now| now.leading).await.map(|now| *now) else { return };
+        let running = async {
+            work().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            closed = async { leadership.wait_for(|now| *now != term).await.is_err() } => if closed { return },
+            () = running => {}
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,5 +143,40 @@ mod tests {
         assert!(seen.leads());
         seen.leads = false;
         assert!(!seen.leads());
+    }
+
+    #[test]
+    fn work_runs_once_per_term_as_leader_and_is_dropped_when_the_term_ends() {
+        use futures::FutureExt;
+        use std::{cell::Cell, rc::Rc};
+        let (sender, receiver) = watch::channel(Leadership::default());
+        let (starts, alive) = (Cell::new(0), Rc::new(()));
+        let mut terms = Box::pin(each_term(receiver, || {
+            starts.set(starts.get() + 1);
+            let (guard, returns) = (Rc::clone(&alive), starts.get() == 3);
+            async move {
+                if !returns {
+                    std::future::pending::<()>().await;
+                }
+                drop(guard);
+            }
+        }));
+        // Term, leading, then the expected number of starts and of running futures.
+        for (term, leading, started, running) in [
+            (1, false, 0, 0),
+            (2, true, 1, 1),
+            (2, true, 1, 1),
+            (3, true, 2, 1),
+            (3, false, 2, 0),
+            (4, true, 3, 0),
+            (4, true, 3, 0),
+            (5, true, 4, 1),
+        ] {
+            sender.send_replace(Leadership { term, leading });
+            assert_eq!(terms.as_mut().now_or_never(), None);
+            assert_eq!((starts.get(), Rc::strong_count(&alive) - 1), (started, running), "term {term}");
+        }
+        drop(sender);
+        assert_eq!(terms.now_or_never(), Some(()));
     }
 }

@@ -111,35 +111,29 @@ fn plan(
 /// Follow the catalog until shutdown.
 pub async fn supervise(meta: Meta, shutdown: Shutdown) {
     let Some((core, _)) = meta.core() else { return };
-    let token = shutdown.token();
-    token.run_until_cancelled(run(&meta, core)).await;
+    meta.while_leading(&shutdown, || run(&meta, core)).await;
 }
 
 async fn run(meta: &Meta, core: &Core) {
     let mut applied = meta.applied();
-    let mut leadership = meta.leadership();
     loop {
         applied.borrow_and_update();
-        let leading = leadership.borrow_and_update().leading;
         let mut patience = Duration::MAX;
-        if leading {
-            match next(meta, core) {
-                Step::Rest => {}
-                Step::Wait => patience = LOOK_EVERY,
-                step => {
-                    tracing::info!(?step, "the members of the cluster change");
-                    match tokio::time::timeout(CHANGE_WITHIN, take(core, step)).await {
-                        Ok(Ok(())) => continue,
-                        Ok(Err(error)) => tracing::warn!(%error, "a change of the members failed and is tried again"),
-                        Err(_) => tracing::warn!("a change of the members takes long and is tried again"),
-                    }
-                    patience = AGAIN;
+        match next(meta, core) {
+            Step::Rest => {}
+            Step::Wait => patience = LOOK_EVERY,
+            step => {
+                tracing::info!(?step, "the members of the cluster change");
+                match tokio::time::timeout(CHANGE_WITHIN, take(core, step)).await {
+                    Ok(Ok(())) => continue,
+                    Ok(Err(error)) => tracing::warn!(%error, "a change of the members failed and is tried again"),
+                    Err(_) => tracing::warn!("a change of the members takes long and is tried again"),
                 }
+                patience = AGAIN;
             }
         }
         tokio::select! {
             changed = applied.changed() => if changed.is_err() { return },
-            changed = leadership.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(patience) => {}
         }
     }

@@ -16,28 +16,22 @@ use std::time::Duration;
 /// Between two rounds of questions.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Raise the rules when all frontends know newer ones, while this one leads; ends when there is nothing to raise.
+/// Raise the rules when all frontends know newer ones, while this one leads, until `shutdown`.
 pub async fn supervise(meta: Meta, shutdown: Shutdown) {
-    shutdown.token().run_until_cancelled(run(&meta)).await;
+    let Some((core, _)) = meta.core() else { return };
+    meta.while_leading(&shutdown, || run(&meta, core)).await;
 }
 
-async fn run(meta: &Meta) {
-    let Some((core, _)) = meta.core() else { return };
-    let mut leadership = meta.leadership();
+async fn run(meta: &Meta, core: &Core) {
     let mut told = None;
     while meta.view(|state| state.rules) < feature_version::KNOWN {
-        let leading = leadership.borrow_and_update().leading;
-        if leading
-            && let Err(error) = raise(meta, core).await
+        if let Err(error) = raise(meta, core).await
             && told.as_ref() != Some(&error)
         {
             tracing::info!(%error, "the metadata version cannot be raised yet");
             told = Some(error);
         }
-        tokio::select! {
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK_EVERY) => {}
-        }
+        tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 

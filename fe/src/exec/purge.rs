@@ -15,17 +15,12 @@ const MAX_ERASED: usize = 1_000;
 
 /// Purge the recycle bin while this frontend leads, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    let token = shutdown.token();
-    token.run_until_cancelled(follow(context)).await;
+    context.meta.while_leading(&shutdown, || follow(context.clone())).await;
 }
 
 async fn follow(context: Context) {
-    let leadership = context.meta.leadership();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        if !leadership.borrow().leading {
-            continue;
-        }
         if let Err(error) = sweep(&context).await {
             tracing::warn!(%error, "cannot purge expired entries from the recycle bin");
         }

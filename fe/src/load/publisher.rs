@@ -16,7 +16,6 @@ use coffer_fe_cluster::replica::repair::{Ended as Repaired, Repairs};
 use coffer_fe_meta::catalog::transaction::TransactionState;
 use coffer_fe_meta::command::Command;
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::Leadership;
 use coffer_proto::ids::{BackendId, TableId, TabletId, TransactionId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
@@ -27,7 +26,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{broadcast, watch};
+use tokio::sync::{Mutex, broadcast};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -57,22 +56,11 @@ const REPAIR_EVERY_TICKS: u64 = 2;
 const REPORT_TICKS: u64 = 2;
 
 /// Publish while this frontend leads, until `shutdown`.
-pub(super) async fn run(loads: Loads, mut events: broadcast::Receiver<Event>, shutdown: Shutdown) {
-    let mut leadership = loads.shared.meta.leadership();
-    loop {
-        if leadership.borrow_and_update().leading {
-            Publisher::new(loads.clone()).lead(&mut leadership, &mut events, &shutdown).await;
-        }
-        if shutdown.is_begun() {
-            return;
-        }
-        if !leadership.borrow().leading {
-            tokio::select! {
-                changed = leadership.changed() => if changed.is_err() { return },
-                () = shutdown.begun() => return,
-            }
-        }
-    }
+pub(super) async fn run(loads: Loads, events: broadcast::Receiver<Event>, shutdown: Shutdown) {
+    // One receiver for all terms, so that no event is lost at the start of one.
+    let events = Mutex::new(events);
+    let lead = || async { Publisher::new(loads.clone()).lead(&mut *events.lock().await).await };
+    loads.shared.meta.while_leading(&shutdown, lead).await;
 }
 
 type LaneKey = (TableId, BackendId);
@@ -132,12 +120,7 @@ impl Publisher {
     }
 
     /// Until this frontend stops leading or stops. What runs then is cancelled.
-    async fn lead(
-        mut self,
-        leadership: &mut watch::Receiver<Leadership>,
-        events: &mut broadcast::Receiver<Event>,
-        shutdown: &Shutdown,
-    ) {
+    async fn lead(mut self, events: &mut broadcast::Receiver<Event>) {
         let mut applied = self.loads.shared.meta.applied();
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -157,8 +140,6 @@ impl Publisher {
                 event = events.recv() => self.happened(event),
                 _ = tick.tick() => self.tick(),
                 () = sleep_until(next_try) => (),
-                changed = leadership.changed() => if changed.is_err() || !leadership.borrow().leading { return },
-                () = shutdown.begun() => return,
             }
         }
     }

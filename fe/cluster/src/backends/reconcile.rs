@@ -35,13 +35,11 @@ const SURPLUS_EVERY: Duration = Duration::from_secs(10);
 
 /// Follow reports and the state until shutdown.
 pub(super) async fn follow(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
-    let token = shutdown.token();
-    token.run_until_cancelled(run(meta, hub)).await;
+    meta.while_leading(&shutdown, || run(meta.clone(), Arc::clone(&hub))).await;
 }
 
 async fn run(meta: Meta, hub: Arc<Hub>) {
     let mut applied = meta.applied();
-    let leadership = meta.leadership();
     let backends = Backends { hub: Arc::clone(&hub), connected: true };
     let mut last = 0;
     let mut surplus = Surplus::default();
@@ -54,7 +52,7 @@ async fn run(meta: Meta, hub: Arc<Hub>) {
         }
         // A leader that was frozen must not drop what it does not know of: the barrier ends when it leads no more, and
         // passes only when a majority agrees that it does.
-        if leadership.borrow().leading && meta.barrier().await.is_ok() && leadership.borrow().leading {
+        if meta.barrier().await.is_ok() && meta.leadership().borrow().leading {
             let now = meta.view(fingerprint);
             let reported = hub.registry.take_reported();
             let due = if now == last { reported.into_iter().collect() } else { hub.registry.ids() };

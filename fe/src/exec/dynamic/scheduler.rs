@@ -28,19 +28,13 @@ type Looked = HashMap<TableId, (BTreeMap<String, String>, Instant)>;
 
 /// Maintain dynamic partitions while this frontend leads, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    let token = shutdown.token();
-    token.run_until_cancelled(follow(context)).await;
+    context.meta.while_leading(&shutdown, || follow(context.clone())).await;
 }
 
 async fn follow(context: Context) {
-    let leadership = context.meta.leadership();
     let mut looked = Looked::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        if !leadership.borrow().leading {
-            looked.clear();
-            continue;
-        }
         if context.config.dynamic_partition_enable.get() {
             look(&context, &mut looked).await;
         }

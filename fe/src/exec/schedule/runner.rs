@@ -22,32 +22,23 @@ const MAX_RETENTION_PASSES: usize = 4;
 
 /// Run the schedules whenever this frontend leads, until `shutdown`.
 pub(crate) async fn run(context: Context, shutdown: Shutdown) {
-    let token = shutdown.token();
-    token.run_until_cancelled(supervise(context)).await;
-}
-
-async fn supervise(context: Context) {
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        if let Some(term) = leading_term(&context) {
-            lead(&context, term).await;
+    let supervise = || async {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            lead(&context).await;
         }
-    }
-}
-
-fn leading_term(context: &Context) -> Option<u64> {
-    let leadership = *context.meta.leadership().borrow();
-    leadership.leading.then_some(leadership.term)
+    };
+    context.meta.while_leading(&shutdown, supervise).await;
 }
 
 /// Returning aborts the tasks in progress.
-async fn lead(context: &Context, term: u64) {
+async fn lead(context: &Context) {
     let began = Instant::now();
     let elapsed_ms = || began.elapsed().as_millis() as u64;
     let passes = Arc::new(Semaphore::new(MAX_RETENTION_PASSES));
     let mut planner = Planner::default();
     let mut tasks: JoinSet<(Task, bool)> = JoinSet::new();
-    while leading_term(context) == Some(term) {
+    loop {
         if let Some(state) = context.meta.view(|state| (!state.schedules.is_empty()).then(|| State::clone(state))) {
             let planned_ms = now_ms();
             for task in planner.plan(&state, planned_ms, elapsed_ms()) {

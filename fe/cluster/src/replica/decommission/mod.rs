@@ -19,7 +19,6 @@ use super::context::Replicas;
 use crate::backends::{Backends, Presence};
 use coffer_fe_meta::command::{Command, DrainChange};
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::Leadership;
 use coffer_proto::ids::BackendId;
 use coffer_stdx::Result;
 use coffer_stdx::shutdown::Shutdown;
@@ -28,7 +27,6 @@ use plan::{Key, Plan, Round};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -54,21 +52,7 @@ const MIN_ROOM_BYTES: u64 = 1 << 30;
 
 /// Drain while this frontend leads, until `shutdown`.
 pub async fn run(replicas: Replicas, shutdown: Shutdown) {
-    let mut leadership = replicas.meta.leadership();
-    loop {
-        if leadership.borrow_and_update().leading {
-            Drain::new(replicas.clone()).lead(&mut leadership, &shutdown).await;
-        }
-        if shutdown.is_begun() {
-            return;
-        }
-        if !leadership.borrow().leading {
-            tokio::select! {
-                changed = leadership.changed() => if changed.is_err() { return },
-                () = shutdown.begun() => return,
-            }
-        }
-    }
+    replicas.meta.while_leading(&shutdown, || Drain::new(replicas.clone()).lead()).await;
 }
 
 /// What runs at a time.
@@ -118,7 +102,7 @@ impl Drain {
     }
 
     /// Until this frontend stops leading or stops. What runs then is cancelled.
-    async fn lead(mut self, leadership: &mut watch::Receiver<Leadership>, shutdown: &Shutdown) {
+    async fn lead(mut self) {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -129,8 +113,6 @@ impl Drain {
                     Err(error) => tracing::error!(%error, "a round of a drain panicked"),
                 },
                 _ = tick.tick() => (),
-                changed = leadership.changed() => if changed.is_err() || !leadership.borrow().leading { return },
-                () = shutdown.begun() => return,
             }
             self.look(Instant::now());
         }
