@@ -13,6 +13,7 @@ use crate::metrics::Metrics;
 use crate::mysql::Server;
 use crate::{forward, http, load};
 use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_cluster::{backends, key_management};
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_meta::limits;
@@ -53,6 +54,7 @@ impl Node {
     /// Take the ports. A configured port of 0 becomes a real one.
     pub async fn bind(mut config: Config) -> Result<Node> {
         config.check()?;
+        Timeouts::check()?;
         tls::load(&config.tls)?;
         secret::establish(Trust {
             secret_file: &config.cluster_secret_file,

@@ -1,62 +1,40 @@
 //! Backup, restore and verify jobs on the leader.
 //!
 //! A job is its record in the replicated state; everything else here can be lost. [`backup`] and [`restore`] decide what
-//! to do next from the record, a [`runtime_state`] and [`cluster_status`] (pure); `scheduler::driver` asks them after every event and carries out
+//! to do next from the record, a [`job::runtime_state`] and [`job::cluster_status`] (pure); `scheduler::driver` asks them after every event and carries out
 //! the answer, `scheduler::runner` does the tasks. Each state is a log entry of its own before its tasks run; every task may be
 //! repeated; a late driver's proposal names the state it was made in and is refused when that has passed.
 //!
-//! Modules, bottom to top: `verify_state` | `action`, `cluster_status`, `last_jobs`, `placement`, `links`, `rate`, `stalled_backend` | `retry_policy` |
-//! `runtime_state` | `common`, `replicas` | `lost_backend` | `backup`, `restore`, `snapshot`, `progress`, `bases`,
-//! `boundaries`, `lease`, `verify`, `global` | `scheduler`, `estimate`, `coverage`. [`submit`]
-//! turns statements into job records and uses none of them.
+//! Modules, bottom to top: `job` | `backup`, `restore`, `global` | `submit` | `schedule` | `verify`, `status` | `scheduler`.
 
-pub mod action;
 pub mod backup;
-mod bases;
-pub mod boundaries;
-pub mod cluster_status;
-mod common;
-pub mod coverage;
-pub mod estimate;
+mod compat;
 pub mod global;
-mod last_jobs;
-mod lease;
-mod links;
-mod lost_backend;
-mod placement;
-pub mod progress;
-mod rate;
-mod replicas;
+pub mod job;
 pub mod restore;
-mod retry_policy;
-pub mod runtime_state;
 #[cfg(test)]
 mod scale_tests;
 pub mod schedule;
 mod scheduler;
 #[cfg(test)]
 mod simulation;
-pub mod snapshot;
-mod stalled_backend;
+pub mod status;
 pub mod submit;
 pub mod verify;
-pub mod verify_state;
 
-pub use cluster_status as facts;
-pub use runtime_state as memory;
-
-pub use last_jobs::{LastJobs, last_jobs};
-pub use lease::remover;
-pub use progress::{JobProgress, TaskProgress};
+pub use compat::*;
+pub use job::lease::remover;
+pub use status::last_jobs::{LastJobs, last_jobs};
+pub use status::progress::{JobProgress, TaskProgress};
 
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
-use progress::ProgressBoard;
 use scheduler::manifest_index::Contents;
 use scheduler::runner::{LeaseAttempts, Runner};
+use status::progress::ProgressBoard;
 use std::sync::Arc;
 
 /// The handle that statements use; cloned freely.

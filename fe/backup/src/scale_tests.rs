@@ -3,13 +3,14 @@
 //!
 //! `cargo test --workspace --lib -- --ignored --nocapture 300_000` measures the largest job there may be.
 
-use crate::action::{Action, Event, Fact, Key, Task};
-use crate::cluster_status::{Facts, Health};
-use crate::progress::ProgressBoard;
-use crate::runtime_state::Memory;
+use crate::backup::snapshot;
+use crate::job::action::{Action, Event, Fact, Key, Task};
+use crate::job::cluster_status::{Facts, Health};
+use crate::job::runtime_state::Memory;
 use crate::scheduler::runner;
+use crate::status::progress::ProgressBoard;
 use crate::submit::restore::fixtures::planned;
-use crate::{backup, restore, snapshot};
+use crate::{backup, restore};
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::cluster::Access;
 use coffer_fe_meta::catalog::job::{BackupState, ManifestPart, RestoreOptions};

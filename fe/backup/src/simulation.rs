@@ -3,9 +3,9 @@
 //! Two drills belong to every kind of job: repeat every action, and fail every action once. A third changes the leader
 //! after every event. In all of them the job must end as it would have without.
 
-use crate::action::{Action, Event, Fact, Key, Task};
-use crate::cluster_status::{Facts, Health};
-use crate::runtime_state::Memory;
+use crate::job::action::{Action, Event, Fact, Key, Task};
+use crate::job::cluster_status::{Facts, Health};
+use crate::job::runtime_state::Memory;
 use crate::{backup, restore};
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::cluster::Access;

@@ -7,3 +7,4 @@ pub mod key_management;
 pub mod keyring;
 pub mod protection;
 pub mod replica;
+pub mod timeouts;

@@ -11,6 +11,7 @@ use coffer_fe_raft::Meta;
 use coffer_mysql::Column;
 use coffer_stdx::Result;
 use coffer_stdx::time::now_ms;
+use futures::FutureExt;
 use std::sync::Arc;
 
 /// Plans and runs queries; cloned freely.
@@ -56,7 +57,7 @@ impl Engine {
     async fn run(&self, request: Request) -> Result<QueryStream> {
         let snapshot = self.snapshot(&request.caller);
         match &self.runner {
-            Runner::InProcess(executor) => executor.query(request, snapshot).await,
+            Runner::InProcess(executor) => executor.query(request, snapshot).boxed().await,
             Runner::Workers(workers) => workers.query(request, snapshot).await,
         }
     }
@@ -65,7 +66,7 @@ impl Engine {
     pub async fn columns(&self, caller: &Caller, sql: &str) -> Result<Vec<Column>> {
         let (request, snapshot) = (Request::new(caller, sql, now_ms()), self.snapshot(caller));
         let empty = match &self.runner {
-            Runner::InProcess(executor) => executor.prepare(request, snapshot).await,
+            Runner::InProcess(executor) => executor.prepare(request, snapshot).boxed().await,
             Runner::Workers(workers) => workers.prepare(request, snapshot).await,
         };
         Ok(empty?.columns)
@@ -75,7 +76,7 @@ impl Engine {
     pub async fn describe(&self, caller: &Caller, sql: &str) -> Result<Described> {
         let (request, snapshot) = (Request::new(caller, sql, now_ms()), self.snapshot(caller));
         match &self.runner {
-            Runner::InProcess(executor) => executor.describe(request, snapshot).await,
+            Runner::InProcess(executor) => executor.describe(request, snapshot).boxed().await,
             Runner::Workers(workers) => workers.describe(request, snapshot).await,
         }
     }

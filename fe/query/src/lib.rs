@@ -83,6 +83,7 @@ use scan::statistics::Known;
 use serde::{Deserialize, Serialize};
 use sizing::{MERGE_FAN_IN, MIN_PARTITIONS};
 use statement::Parsed;
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -138,8 +139,9 @@ struct Executor {
     source: Arc<dyn Source>,
     /// What backends told of tables.
     known: Arc<Known>,
-    /// What every session starts from.
-    base: Arc<SessionState>,
+    /// The state that every session starts from. Its type is erased to keep builds fast: otherwise the compiler proves
+    /// `Send` and `Sync` for DataFusion's recursive plan types again in every async trait method that can reach an engine.
+    base: Arc<dyn Borrow<SessionState> + Send + Sync>,
     lane: Arc<Lane>,
 }
 
@@ -156,6 +158,10 @@ impl Executor {
             .map_err(|error| from_engine(&error))?;
         sizing::fit(&mut base.config_mut().options_mut().execution, memory::spill_threshold(pool_bytes));
         Ok(Executor { source, known: Arc::default(), base: Arc::new(base), lane: Arc::new(Lane::new()?) })
+    }
+
+    fn base(&self) -> &SessionState {
+        (*self.base).borrow()
     }
 
     /// Plan a statement and start it. The rows come from the stream.
@@ -192,7 +198,7 @@ impl Executor {
         mut parsed: Parsed,
     ) -> Result<(SessionContext, LogicalPlan)> {
         let caller = &request.caller;
-        let state = self.base.as_ref().clone();
+        let state = self.base().clone();
         let current = caller.database.as_deref();
         let wanted = parsed.tables(&state, current)?;
         if !rewrite::groups::are_full(&caller.variables) {

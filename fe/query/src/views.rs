@@ -161,12 +161,12 @@ impl Executor {
             let mut parsed = statement::parse(&request.sql)?;
             let current = request.caller.database.as_deref();
             let mut named = parsed.clone();
-            let wanted = named.tables(&executor.base, current)?;
+            let wanted = named.tables(executor.base(), current)?;
             if wanted.catalog {
                 return Err(Error::not_supported("views of information_schema are not supported"));
             }
             let query = qualified(&mut parsed.clone(), &wanted, current)?;
-            let views = beneath(metadata.as_ref(), &executor.base, &wanted, current).await?;
+            let views = beneath(metadata.as_ref(), executor.base(), &wanted, current).await?;
             let views = views.into_iter().map(|one| (one.database, one.view.name)).collect();
             let headings = parsed.take_headings();
             // Rights are checked on what is kept, and without a current database: it must mean the same wherever it is read.

@@ -5,6 +5,7 @@
 //! of masking: a quoted text behind anything that sounds like a password or a key is taken for one, and behind a quote that
 //! is never closed nothing is trusted.
 
+use coffer_mysql::lex::{self, Comments, Kind};
 use coffer_stdx::secret::{MASK, is_secret_key, login_of_url};
 use std::ops::Range;
 
@@ -32,26 +33,28 @@ pub fn masked_head(sql: &str, limit: usize) -> String {
 
 /// The statement with one blank for all that means nothing, up to a little more than `limit` bytes.
 fn condensed(sql: &str, limit: usize) -> String {
-    let (bytes, mut out, mut at, mut in_executed) = (sql.as_bytes(), String::new(), 0, false);
-    while let Some(letter) = sql[at..].chars().next().filter(|_| out.len() <= limit) {
-        let (end, is_blank) = match (&bytes[at..], end_of_comment(bytes, at)) {
-            ([b'/', b'*', b'!', version @ ..], _) => {
+    let (mut out, mut rest, mut in_executed) = (String::new(), sql, false);
+    while let Some((kind, length)) = lex::first_token(rest, Comments::EnterExecutable) {
+        let (text, length) = match kind {
+            Kind::Executable => {
                 in_executed = true;
-                (at + 3 + version.iter().take_while(|byte| byte.is_ascii_digit()).count(), true)
+                (" ", length + rest[length..].bytes().take_while(u8::is_ascii_digit).count())
             }
-            ([b'*', b'/', ..], _) if std::mem::take(&mut in_executed) => (at + 2, true),
-            (_, Some(end)) => (end, true),
-            ([b'\'' | b'"' | b'`', ..], _) => {
-                (sql.ceil_char_boundary((end_of_text(bytes, at).0 + 1).min(at + limit + 1)), false)
-            }
-            _ => (at + letter.len_utf8(), letter.is_whitespace() || (letter == ';' && out.is_empty())),
+            _ if rest.starts_with("*/") && std::mem::take(&mut in_executed) => (" ", 2),
+            Kind::Comment => (" ", length),
+            Kind::Symbol(b';') if out.is_empty() => (" ", length),
+            _ => (&rest[..length], length),
         };
-        if !is_blank {
-            out.push_str(&sql[at..end]);
-        } else if !out.is_empty() && !out.ends_with(' ') {
-            out.push(' ');
+        for letter in text.chars() {
+            if out.len() > limit {
+                return out;
+            } else if matches!(kind, Kind::Quoted | Kind::Unclosed) || !letter.is_whitespace() {
+                out.push(letter);
+            } else if !out.is_empty() && !out.ends_with(' ') {
+                out.push(' ');
+            }
         }
-        at = end;
+        rest = &rest[length..];
     }
     out
 }
@@ -61,10 +64,10 @@ pub fn secrets(sql: &str) -> Vec<Range<usize>> {
     if !may_hold_secrets(sql) {
         return Vec::new();
     }
-    let (tokens, closed) = tokens(sql);
-    let mut walk = Walk { sql, ..Walk::default() };
-    for token in &tokens {
-        walk.step(token);
+    let (mut walk, mut closed) = (Walk { sql, ..Walk::default() }, true);
+    for (kind, range) in lex::tokens(sql, Comments::EnterExecutable) {
+        closed = kind != Kind::Unclosed;
+        walk.step(kind, range);
     }
     let Walk { mut found, first_hint, .. } = walk;
     if let Some(hint) = first_hint.filter(|_| !closed) {
@@ -78,88 +81,6 @@ pub fn secrets(sql: &str) -> Vec<Range<usize>> {
 fn may_hold_secrets(sql: &str) -> bool {
     let lower = sql.to_ascii_lowercase();
     is_secret_key(&lower) || ["identified", "user", "://"].iter().any(|hint| lower.contains(hint))
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// Letters, digits, `_`, `$`.
-    Word,
-    /// In quotes of any kind; the range is what is inside.
-    Text,
-    Sign(u8),
-    /// With the signs that make it one.
-    Comment,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Token {
-    kind: Kind,
-    start: usize,
-    end: usize,
-}
-
-/// The tokens, and whether the last quote was closed. What is in a comment to execute counts as if it stood outside.
-fn tokens(sql: &str) -> (Vec<Token>, bool) {
-    let bytes = sql.as_bytes();
-    let (mut found, mut at, mut closed) = (Vec::new(), 0, true);
-    while let Some(&byte) = bytes.get(at) {
-        let start = at;
-        let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$') || !byte.is_ascii();
-        if matches!(byte, b'\'' | b'"' | b'`') {
-            let (end, complete) = end_of_text(bytes, at);
-            closed = complete;
-            found.push(Token { kind: Kind::Text, start: start + 1, end });
-            at = end + 1;
-        } else if let Some(end) = end_of_comment(bytes, at) {
-            found.push(Token { kind: Kind::Comment, start, end });
-            at = end;
-        } else if is_word(&byte) {
-            let length = bytes[at..].iter().take_while(|byte| is_word(byte)).count();
-            at += length;
-            found.push(Token { kind: Kind::Word, start, end: at });
-        } else {
-            at += 1;
-            if !byte.is_ascii_whitespace() {
-                found.push(Token { kind: Kind::Sign(byte), start, end: at });
-            }
-        }
-    }
-    (found, closed)
-}
-
-/// Where the text that begins at `start` ends, before its quote, and whether there is one.
-fn end_of_text(bytes: &[u8], start: usize) -> (usize, bool) {
-    let quote = bytes[start];
-    let mut at = start + 1;
-    while let Some(&byte) = bytes.get(at) {
-        let escaped = byte == b'\\' && quote != b'`';
-        let doubled = byte == quote && bytes.get(at + 1) == Some(&quote);
-        if escaped || doubled {
-            at += 2;
-        } else if byte == quote {
-            return (at, true);
-        } else {
-            at += 1;
-        }
-    }
-    (bytes.len(), false)
-}
-
-/// The end of a comment that begins here; `/*!` is only jumped over.
-fn end_of_comment(bytes: &[u8], at: usize) -> Option<usize> {
-    let rest = &bytes[at..];
-    let line = || rest.iter().position(|byte| *byte == b'\n').map_or(bytes.len(), |end| at + end);
-    match rest {
-        [b'#', ..] => Some(line()),
-        [b'-', b'-'] => Some(bytes.len()),
-        [b'-', b'-', next, ..] if next.is_ascii_whitespace() => Some(line()),
-        [b'/', b'*', b'!', ..] => Some(at + 3),
-        [b'/', b'*', inside @ ..] => {
-            let end = inside.windows(2).position(|pair| pair == b"*/");
-            Some(end.map_or(bytes.len(), |end| at + 2 + end + 2))
-        }
-        _ => None,
-    }
 }
 
 #[derive(Debug, Default)]
@@ -181,21 +102,28 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn step(&mut self, token: &Token) {
+    fn step(&mut self, kind: Kind, range: Range<usize>) {
+        // Quotes are not part of a secret.
+        let token = &match kind {
+            Kind::Quoted => range.start + 1..range.end - 1,
+            Kind::Unclosed => range.start + 1..range.end,
+            _ => range,
+        };
         if token.start < self.covered {
             return;
         }
-        let text = &self.sql[token.start..token.end];
-        match token.kind {
+        let text = &self.sql[token.clone()];
+        match kind {
+            Kind::Blank => {}
             Kind::Word => self.word(token, &text.to_ascii_uppercase()),
-            Kind::Text => self.text(token, text),
-            Kind::Sign(sign) => self.sign(token, sign),
-            Kind::Comment => self.comment(token, text),
+            Kind::Symbol(sign) => self.sign(token, sign),
+            Kind::Comment | Kind::Executable => self.comment(token, text),
+            _ => self.text(token, text),
         }
     }
 
     /// The old key stays in a script as a comment.
-    fn comment(&mut self, token: &Token, text: &str) {
+    fn comment(&mut self, token: &Range<usize>, text: &str) {
         let names_secret = is_secret_key(text) || text.to_ascii_uppercase().contains("IDENTIFIED");
         if names_secret || login_of_url(text).is_some() {
             let opening = text.len() - text.trim_start_matches(['#', '-', '/', '*', ' ']).len();
@@ -204,7 +132,7 @@ impl Walk<'_> {
         }
     }
 
-    fn word(&mut self, token: &Token, word: &str) {
+    fn word(&mut self, token: &Range<usize>, word: &str) {
         if self.head.len() < 2 {
             self.head.push(word.to_owned());
             if self.about_user() {
@@ -228,7 +156,7 @@ impl Walk<'_> {
         self.before_name = ["USER", "EXISTS", "FOR", "TO", "ROLE"].contains(&word);
     }
 
-    fn text(&mut self, token: &Token, text: &str) {
+    fn text(&mut self, token: &Range<usize>, text: &str) {
         let is_name =
             self.before_name || self.sql[token.end..].trim_start_matches(['\'', '"', '`', ' ']).starts_with('@');
         let names_secret = is_secret_key(text);
@@ -244,7 +172,7 @@ impl Walk<'_> {
         (self.before_value, self.before_name) = (false, false);
     }
 
-    fn sign(&mut self, token: &Token, sign: u8) {
+    fn sign(&mut self, token: &Range<usize>, sign: u8) {
         // A value that begins with a sign and has no quotes.
         if (self.armed || self.about_user()) && self.before_value && !matches!(sign, b'(' | b'=' | b',' | b')' | b';') {
             return self.bare(token.start);

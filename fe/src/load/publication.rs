@@ -5,7 +5,7 @@
 //! that it can come back with all that was committed, but nobody waits for it.
 
 use super::quorum::majority;
-use coffer_fe_backup::boundaries;
+use coffer_fe_backup::backup::boundaries;
 use coffer_fe_meta::catalog::recycle_bin::Dropped;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Partition, Table};
 use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};

@@ -1,6 +1,7 @@
 //! The plan of BACKUP: every state, every fault.
 
 use super::*;
+use crate::job::cluster_status::MOVE_AFTER_MS;
 use crate::simulation::{Faults, World};
 use coffer_fe_meta::catalog::job::BackupJob;
 
@@ -206,7 +207,7 @@ fn a_backend_that_stored_something_has_the_time_of_a_restart() {
     world.memory.started(&Task { key, backend: Some(backend), tablets });
     world.memory.stored(key, 1);
     let outcome = Err(Error::unavailable("it is not alive"));
-    world.memory.observe(crate::action::Event { key, now_ms: world.now_ms, outcome });
+    world.memory.observe(crate::job::action::Event { key, now_ms: world.now_ms, outcome });
     world.health.insert(backend, down(GIVE_UP_AFTER_MS - 20_000));
     let until = world.now_ms + 60_000;
     world.run_until(|world| world.now_ms > until);
@@ -282,7 +283,7 @@ fn files_that_are_broken_on_one_replica_are_uploaded_from_another() {
             tablets: part.tablets.iter().map(|tablet| (*tablet, 0)).collect(),
         });
         let outcome = Err(Error::corrupt("bad bytes"));
-        world.memory.observe(crate::action::Event { key: Key::Upload(number), now_ms: world.now_ms, outcome });
+        world.memory.observe(crate::job::action::Event { key: Key::Upload(number), now_ms: world.now_ms, outcome });
     }
     world.run();
     assert_eq!(world.seen, STATES);
@@ -320,7 +321,7 @@ fn a_timeout_tells_what_held_the_job_up() {
 fn two_jobs_over_the_same_tables_share_no_meta() {
     let world = World::backup();
     let twin = BackupJob { pack_prefix: "f".repeat(16), ..job(&world).clone() };
-    assert_ne!(crate::snapshot::meta(&twin), crate::snapshot::meta(job(&world)));
+    assert_ne!(crate::backup::snapshot::meta(&twin), crate::backup::snapshot::meta(job(&world)));
 }
 
 #[test]
@@ -415,11 +416,11 @@ fn leftovers_are_not_given_up_while_rights_are_missing_or_a_backend_is_away() {
         }
         coffer_fe_meta::apply::apply(&mut world.state, &Command::Sweep { job: world.job }).into_result().unwrap();
         world.memory = Memory::default();
-        let failures = if away { 0 } else { crate::retry_policy::CLEANUP_TRIES };
+        let failures = if away { 0 } else { crate::job::retry_policy::CLEANUP_TRIES };
         for _ in 0..failures {
             world.memory.started(&Task { key: Key::Leftovers, backend: None, tablets: Vec::new() });
             let outcome = Err(Error::denied("no"));
-            world.memory.observe(crate::action::Event { key: Key::Leftovers, now_ms: world.now_ms, outcome });
+            world.memory.observe(crate::job::action::Event { key: Key::Leftovers, now_ms: world.now_ms, outcome });
         }
         world.run();
         assert!(world.cleaned());
@@ -440,7 +441,7 @@ fn a_commit_that_may_be_there_already_is_asked_for_once_before_time_runs_out() {
     let mut world = World::backup();
     world.run_until(|world| world.name() == "UPLOAD_INFO");
     world.now_ms += 86_400_000;
-    world.memory.tasks.insert(Key::Info, crate::runtime_state::TaskMemory { failures: 1, ..Default::default() });
+    world.memory.tasks.insert(Key::Info, crate::job::runtime_state::TaskMemory { failures: 1, ..Default::default() });
     world.run();
     assert!(world.cause().unwrap().contains("did not end within 86400 s"));
 }
@@ -485,7 +486,7 @@ fn a_backup_that_no_restore_could_read_ends_before_it_begins() {
     let job = world.state.backups.get_mut(&world.job).unwrap();
     job.tables[0].name = "x".repeat(64 << 20);
     // As the driver does.
-    world.memory.fatal = crate::snapshot::check_size(job).err();
+    world.memory.fatal = crate::backup::snapshot::check_size(job).err();
     world.run_until(|world| world.name() != "PENDING");
     assert!(world.begun.is_empty() && world.name() == "CANCELLED");
     assert!(world.cause().unwrap().contains("fewer tables at a time"));

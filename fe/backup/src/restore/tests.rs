@@ -1,13 +1,15 @@
 //! The plan of RESTORE: every state, every fault.
 
 use super::*;
-use crate::cluster_status::{GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
-use crate::placement::SCHEMA_BYTES;
+use crate::job::cluster_status::{GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
+use crate::job::placement::SCHEMA_BYTES;
 use crate::simulation::{Faults, World};
 use coffer_fe_meta::catalog::job::RestoredBytes;
 use coffer_proto::ids::TabletId;
 use coffer_stdx::Error;
 use std::collections::BTreeSet;
+
+const SETTLE_WITHIN_MS: u64 = coffer_fe_cluster::timeouts::Timeouts::DEFAULT.settle_ms;
 
 const STATES: [&str; 7] = ["PENDING", "SNAPSHOTING", "DOWNLOAD", "DOWNLOADING", "COMMIT", "COMMITTING", "FINISHED"];
 
@@ -230,7 +232,7 @@ fn bytes_that_came_wrong_once_are_fetched_again() {
 fn what_a_backend_lost_after_the_download_is_downloaded_again() {
     let mut plain = World::restore(true);
     plain.run();
-    let is_download = |task: &&crate::action::Task| matches!(task.key, Key::Download(_));
+    let is_download = |task: &&crate::job::action::Task| matches!(task.key, Key::Download(_));
     let first = plain.begun.iter().position(|task| matches!(task.key, Key::Activate(_))).unwrap();
     let downloads = plain.begun.iter().filter(is_download).count();
     for at in [first, first + 1] {
@@ -245,7 +247,7 @@ fn what_a_backend_lost_after_the_download_is_downloaded_again() {
     }
     // A backend that cannot keep anything ends the job at last, and one that is lost meanwhile is done without.
     let mut world = World::restore(true);
-    for _ in 0..crate::retry_policy::LOST_TRIES {
+    for _ in 0..crate::job::retry_policy::LOST_TRIES {
         world.run_until(|world| {
             world.name() == "COMMIT" && world.plan().iter().any(|action| matches!(action, Action::Start(_)))
         });

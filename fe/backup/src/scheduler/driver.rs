@@ -10,17 +10,18 @@
 use super::clock::Clock;
 use super::failpoint;
 use super::runner::Runner;
-use crate::action::{Action, Event, Key};
-use crate::cluster_status::{Facts, Health};
-use crate::runtime_state::Memory;
-use crate::{backup, restore, snapshot, verify};
+use crate::backup::snapshot;
+use crate::job::action::{Action, Event, Key};
+use crate::job::cluster_status::{Facts, Health};
+use crate::job::runtime_state::Memory;
+use crate::{backup, restore, verify};
 use coffer_fe_cluster::backends::Presence;
+use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, RestoreState, Sweep, UploadPart};
 use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
-use coffer_fe_raft::Leadership;
 use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
@@ -38,44 +39,34 @@ const SWEEP_RETRY_MS: u64 = 10_000;
 
 /// Start and stop drivers with leadership, until shutdown.
 pub(crate) async fn supervise(runner: Runner, shutdown: Shutdown) {
+    runner.meta.while_leading(&shutdown, || lead(&runner, &shutdown)).await;
+}
+
+/// Starts a driver for each open job. Dropping the future stops them all.
+async fn lead(runner: &Runner, shutdown: &Shutdown) {
     let mut applied = runner.meta.applied();
-    let mut leadership = runner.meta.leadership();
-    let mut now = Leadership::default();
-    let mut token = shutdown.token();
+    let token = shutdown.token();
+    let _stop_drivers = token.clone().drop_guard();
     let mut driven: BTreeMap<JobId, tokio::task::JoinHandle<()>> = BTreeMap::new();
     loop {
         applied.borrow_and_update();
-        let leading = *leadership.borrow_and_update();
-        if leading != now {
-            token.cancel();
-            token = shutdown.token();
-            driven.clear();
-            now = leading;
+        let (due, mut next_sweep) = runner.meta.view(|state| sweeps(state, now_ms()));
+        for job in due {
+            // What is refused now is tried when something happens or time is up again.
+            if let Err(error) = runner.meta.propose(Command::Sweep { job }).await {
+                tracing::warn!(job = job.0, %error, "the repeated cleanup of a cancelled backup failed");
+                next_sweep = Some(now_ms() + SWEEP_RETRY_MS);
+            }
         }
-        let mut next_sweep = None;
-        if now.leading {
-            let due;
-            (due, next_sweep) = runner.meta.view(|state| sweeps(state, now_ms()));
-            for job in due {
-                // What is refused now is tried when something happens or time is up again.
-                if let Err(error) = runner.meta.propose(Command::Sweep { job }).await {
-                    tracing::warn!(job = job.0, %error, "the repeated cleanup of a cancelled backup failed");
-                    next_sweep = Some(now_ms() + SWEEP_RETRY_MS);
-                }
-            }
-            driven.retain(|_, driver| !driver.is_finished());
-            for job in runner.meta.view(open_jobs) {
-                driven.entry(job).or_insert_with(|| drive_one(&runner, job, &token, &shutdown));
-            }
+        driven.retain(|_, driver| !driver.is_finished());
+        for job in runner.meta.view(open_jobs) {
+            driven.entry(job).or_insert_with(|| drive_one(runner, job, &token, shutdown));
         }
         tokio::select! {
-            changed = applied.changed() => if changed.is_err() { break },
-            changed = leadership.changed() => if changed.is_err() { break },
-            () = shutdown.begun() => break,
+            changed = applied.changed() => if changed.is_err() { return },
             () = sleep_until(next_sweep) => (),
         }
     }
-    token.cancel();
 }
 
 /// By the machine's clock; for ever without a time.
@@ -163,7 +154,7 @@ impl Driver {
             began_ms: runner.clock.now_ms(),
             runner,
             job,
-            memory: Memory::default(),
+            memory: Memory { timeouts: Timeouts::current(), ..Memory::default() },
             running: JoinSet::new(),
             handles: HashMap::new(),
             keys: HashMap::new(),
@@ -319,7 +310,7 @@ impl Driver {
                     }
                     if cleaned {
                         // Should it be cleaned up once more, all of that is to be done again.
-                        self.memory = Memory::default();
+                        self.memory = Memory { timeouts: Timeouts::current(), ..Memory::default() };
                     }
                 }
                 Action::Start(task) => {

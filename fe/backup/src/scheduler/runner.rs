@@ -10,10 +10,10 @@ mod verify;
 
 use super::clock::Clock;
 use super::manifest_index::Contents;
-use crate::action::{Event, Fact, Key, Task};
-use crate::placement::Kept;
-use crate::progress::ProgressBoard;
-use crate::retry_policy::with_new_keys;
+use crate::job::action::{Event, Fact, Key, Task};
+use crate::job::placement::Kept;
+use crate::job::retry_policy::with_new_keys;
+use crate::status::progress::ProgressBoard;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::protection;

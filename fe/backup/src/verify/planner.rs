@@ -1,10 +1,10 @@
 //! What a verification does next: list packs, have backends check them, and conclude.
 
-use crate::action::{Action, Key, Task};
-use crate::cluster_status::Facts;
-use crate::common::{self, TASKS_PER_BACKEND};
-use crate::runtime_state::{Memory, Readiness};
-use crate::verify_state::Listing;
+use crate::job::action::{Action, Key, Task};
+use crate::job::cluster_status::Facts;
+use crate::job::common::{self, TASKS_PER_BACKEND};
+use crate::job::runtime_state::{Memory, Readiness};
+use crate::job::verify_state::Listing;
 use coffer_fe_meta::catalog::verify::{Checkpoint, VerifyJob};
 use coffer_fe_meta::command::{Command, VerifyChange};
 use coffer_proto::ids::BackendId;

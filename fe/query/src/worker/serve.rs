@@ -67,7 +67,7 @@ fn confine(memory_bytes: usize) {
 
 /// Read commands until the frontend is gone.
 async fn listen(mut input: OwnedReadHalf, commands: mpsc::Sender<Command>, executor: &Executor) -> Result<()> {
-    let withheld = MemoryConsumer::new("other queries").register(&executor.base.runtime_env().memory_pool);
+    let withheld = MemoryConsumer::new("other queries").register(&executor.base().runtime_env().memory_pool);
     while let Ok(frame) = read_frame(&mut input, MAX_COMMAND_BYTES).await {
         match protocol::decode(&frame)? {
             Command::Withhold(bytes) => withheld.resize(bytes),

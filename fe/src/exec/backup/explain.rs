@@ -4,7 +4,7 @@ use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::repository;
 use crate::exec::session::Session;
-use coffer_fe_backup::estimate::estimate;
+use coffer_fe_backup::backup::estimate::estimate;
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::command::{Command, Outcome};
 use coffer_fe_meta::error::{Error, Result};

@@ -3,7 +3,7 @@
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
 use crate::exec::session::Session;
-use coffer_fe_backup::action::Key;
+use coffer_fe_backup::job::action::Key;
 use coffer_fe_backup::{JobProgress, TaskProgress};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, JobError};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;

@@ -1,7 +1,7 @@
 //! Statements about repositories, and opening one for a statement.
 //!
-//! A statement never hangs on a storage: calls through a broker end after [`PATIENCE_MS`] with the cause that the broker
-//! met, and everything together after [`REPOSITORY_WITHIN`]. Errors name the repository, its location and endpoint, and
+//! A statement never hangs on a storage: calls through a broker end after [`Timeouts::broker_call_ms`] with the cause that the broker
+//! met, and everything together after [`Timeouts::repository_ms`]. Errors name the repository, its location and endpoint, and
 //! the broker.
 //!
 //! Modules: `properties`, `protection` | `overlap` | `folder` | `change`, `show`.
@@ -21,6 +21,7 @@ pub use show::{show, show_create};
 
 use crate::exec::context::Context;
 use coffer_fe_cluster::protection::object_lock;
+use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_repo::Credential;
@@ -30,9 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How long a statement talks to a repository before it gives up.
-pub const REPOSITORY_WITHIN: Duration = Duration::from_secs(18);
-/// How long one call through a broker may take, milliseconds.
-const PATIENCE_MS: u32 = 12_000;
+pub const REPOSITORY_WITHIN: Duration = Duration::from_millis(Timeouts::DEFAULT.repository_ms);
 /// The MySQL number of errors without a number of their own.
 const COMMON_ERROR: u16 = 1105;
 /// Properties that say where a storage answers.
@@ -47,7 +46,7 @@ async fn store(context: &Context, repository: &Repository) -> Result<Arc<dyn Sto
 /// The same, with the credential that the catalog has for the repository.
 async fn connect(context: &Context, repository: &Repository) -> Result<(Arc<dyn Store>, Credential)> {
     let mut spec = context.meta.view(|state| context.backends.storage(state, repository, (&context.config.host, 0)))?;
-    spec.patience_ms = PATIENCE_MS;
+    spec.patience_ms = Timeouts::current().broker_call_ms;
     spec.leader = Some(context.meta.mark()?);
     let access = LocalAccess { roots: context.config.local_roots.clone(), conf_dir: context.config.conf_dir.clone() };
     coffer_fe_cluster::protection::connect(&spec, &access).await
@@ -81,7 +80,7 @@ pub async fn within<T>(what: &str, work: impl Future<Output = Result<T>>) -> Res
 
 /// The same for work that may take so much longer.
 pub async fn within_more<T>(what: &str, more: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let limit = REPOSITORY_WITHIN.saturating_add(more);
+    let limit = Duration::from_millis(Timeouts::current().repository_ms).saturating_add(more);
     let late = || {
         Error::timeout(format!(
             "{what} did not answer within {} s; check that the location and its endpoint are right and can be reached, \

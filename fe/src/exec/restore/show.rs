@@ -5,7 +5,7 @@ use crate::exec::backup::show::{Cells, Transfer, is_wanted, status, time};
 use crate::exec::context::Context;
 use crate::exec::session::Session;
 use coffer_fe_backup::JobProgress;
-use coffer_fe_backup::action::Key;
+use coffer_fe_backup::job::action::Key;
 use coffer_fe_backup::restore::parts;
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
 use coffer_fe_meta::error::{Error, Result};

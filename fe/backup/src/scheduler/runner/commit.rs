@@ -1,9 +1,10 @@
 //! The repository tasks that the leader runs itself: writing the meta, committing, and cleaning up after a cancelled backup.
 
 use super::Runner;
-use crate::action::Key;
-use crate::bases::Bases;
-use crate::{lease, snapshot};
+use crate::backup::bases::Bases;
+use crate::backup::snapshot;
+use crate::job::action::Key;
+use crate::job::lease;
 use coffer_fe_meta::catalog::job::BackupState;
 use coffer_proto::ids::JobId;
 use coffer_repo::{PackPrefix, SnapshotId};

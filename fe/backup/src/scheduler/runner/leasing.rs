@@ -5,9 +5,9 @@
 
 use super::commit::within;
 use super::{Runner, gone};
-use crate::action::Key;
-use crate::bases::{Bases, Candidates};
-use crate::lease;
+use crate::backup::bases::{Bases, Candidates};
+use crate::job::action::Key;
+use crate::job::lease;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{JobId, RepositoryId};
 use coffer_repo::{Remover, Repository, SnapshotId};

@@ -1,7 +1,7 @@
 //! The tasks of a restore.
 
 use super::{Runner, failures, gone, unexpected};
-use crate::action::{Fact, Task};
+use crate::job::action::{Fact, Task};
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::state::State;

@@ -1,10 +1,10 @@
 //! The tasks of VERIFY and REPAIR. The leader reads the metadata, and backends read and rewrite the packs.
 
 use super::{Runner, gone, unexpected};
-use crate::action::{Fact, Key};
-use crate::common::TASKS_PER_BACKEND;
+use crate::job::action::{Fact, Key};
+use crate::job::common::TASKS_PER_BACKEND;
+use crate::job::verify_state::{Batch, Listing};
 use crate::verify::{batches, request, result};
-use crate::verify_state::{Batch, Listing};
 use coffer_fe_meta::catalog::verify::{VerifyJob, VerifyMode};
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_proto::v1::task::Work;

@@ -1,9 +1,9 @@
 //! Runs the planner against simulated backends, with failing tasks and leader changes.
 
 use super::*;
-use crate::action::{Event, Fact};
-use crate::cluster_status::Health;
-use crate::verify_state::Batch;
+use crate::job::action::{Event, Fact};
+use crate::job::cluster_status::Health;
+use crate::job::verify_state::Batch;
 use coffer_fe_meta::apply::apply;
 use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifyResult, VerifySpec, VerifyState, VerifyTarget};
 use coffer_fe_meta::command::Outcome;

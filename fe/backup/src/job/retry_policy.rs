@@ -13,17 +13,17 @@
 //! A storage that denies a task something, but with keys that were replaced since the task began, has said nothing about the
 //! new ones: that passes ([`with_new_keys`]).
 
-use crate::action::Key;
+use crate::job::action::Key;
 use coffer_stdx::{Error, ErrorKind};
 
 /// Tries of a download or a step of the metadata whose bytes are wrong or missing: the fault may be on the way.
-pub(super) const BAD_BYTES_TRIES: u32 = 3;
+pub(crate) const BAD_BYTES_TRIES: u32 = 3;
 /// Tries of putting in force what a backend does not have any more: a disk may fail after the download.
-pub(super) const LOST_TRIES: u32 = 4;
+pub(crate) const LOST_TRIES: u32 = 4;
 /// Tries of an upload on one replica whose files are wrong or missing, before another replica takes over.
-pub(super) const BAD_REPLICA_TRIES: u32 = 2;
+pub(crate) const BAD_REPLICA_TRIES: u32 = 2;
 /// Tries of a clean-up that fails for good, before what is left is left to sweeping.
-pub(super) const CLEANUP_TRIES: u32 = 5;
+pub(crate) const CLEANUP_TRIES: u32 = 5;
 
 /// What an error means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ const CLASSES: [(ErrorKind, Class); 14] = [
 
 /// What to do after a failed task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// Try again later.
     Again,
     /// The backend has no good replica of its tablets.
@@ -72,12 +72,12 @@ pub(super) enum Verdict {
 }
 
 /// Whether an error may be gone the next time.
-pub(super) fn is_passing(kind: ErrorKind) -> bool {
+pub(crate) fn is_passing(kind: ErrorKind) -> bool {
     class(kind) == Class::Passing
 }
 
 /// The error of a task, as it counts when the properties of its repository were changed after it had read them.
-pub(super) fn with_new_keys(error: Error) -> Error {
+pub(crate) fn with_new_keys(error: Error) -> Error {
     match error.kind() {
         ErrorKind::Denied => Error::unavailable(format!("{error} (retrying with the repository's current properties)")),
         _ => error,
@@ -90,7 +90,7 @@ fn class(kind: ErrorKind) -> Class {
 }
 
 /// What to do after `task` failed like this `failures` times, errors that pass left out.
-pub(super) fn verdict(task: Key, kind: ErrorKind, failures: u32) -> Verdict {
+pub(crate) fn verdict(task: Key, kind: ErrorKind, failures: u32) -> Verdict {
     match (class(kind), task) {
         (Class::Passing, _) => Verdict::Again,
         (_, Key::Snapshot(_)) => Verdict::OtherReplica,

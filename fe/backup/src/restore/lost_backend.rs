@@ -1,7 +1,7 @@
 //! What a restore does about a backend that is lost: other backends take over its replicas, or the replicas that are left
 //! must do. Pure.
 //!
-//! A backend that left the cluster is lost at once, one that does not answer after [`MOVE_AFTER_MS`]. Its tablets go to
+//! A backend that left the cluster is lost at once, one that does not answer after `move_after_ms`. Its tablets go to
 //! living backends that do not hold them, those with the least to do first. Where there is none, and once downloads are
 //! over, a replica is given up after [`GIVE_UP_AFTER_MS`], but never the last one: then the job fails and names the
 //! tablet.
@@ -9,11 +9,11 @@
 //! A backend that lives but alone does not reach the repository (`stalled_backend`) is relieved in the same way. A replica that no other
 //! backend can take is done without, and repaired from the others after the restore; a last one is waited for.
 
-use crate::action::Action;
-use crate::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
-use crate::common;
-use crate::placement::Placement;
-use crate::runtime_state::Memory;
+use crate::job::action::Action;
+use crate::job::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health};
+use crate::job::common;
+use crate::job::placement::Placement;
+use crate::job::runtime_state::Memory;
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState};
 use coffer_fe_meta::command::Command;
 use coffer_proto::ids::{BackendId, TabletId};
@@ -21,13 +21,14 @@ use coffer_stdx::Error;
 use std::collections::BTreeMap;
 
 /// A proposal about a lost backend, if there is one to make; when to look again goes to `wake`.
-pub(super) fn replace(
+pub(crate) fn replace(
     job: &RestoreJob,
     (memory, placement): (&Memory, &Placement),
     facts: &Facts,
     wake: &mut Vec<Action>,
 ) -> Option<Vec<Action>> {
     let move_replicas = |from, to| vec![Action::Propose(Command::MoveReplicas { job: job.id, from, to })];
+    let move_after_ms = memory.timeouts.move_after_ms;
     for backend in &placement.homes {
         let (away_ms, cause) = match facts.health(*backend) {
             Health::Up => continue,
@@ -36,11 +37,11 @@ pub(super) fn replace(
             Health::Down { .. } if !placement.by_backend.contains_key(backend) => continue,
             Health::Down { for_ms, cause } => (*for_ms, cause.clone()),
         };
-        let limit = if away_ms < MOVE_AFTER_MS { MOVE_AFTER_MS } else { GIVE_UP_AFTER_MS };
+        let limit = if away_ms < move_after_ms { move_after_ms } else { GIVE_UP_AFTER_MS };
         if away_ms < limit {
             wake.push(Action::WakeAt(facts.now_ms.saturating_add(limit - away_ms)));
         }
-        if away_ms < MOVE_AFTER_MS {
+        if away_ms < move_after_ms {
             continue;
         }
         match take_over(job, placement, facts, (*backend, away_ms >= GIVE_UP_AFTER_MS), |_| true) {

@@ -1,10 +1,11 @@
 //! What a plan may know besides the job record: the time and which backends are there.
 
+use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_proto::ids::BackendId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A backend without an answer for so long is replaced by other replicas, where a job can.
-pub const MOVE_AFTER_MS: u64 = 15_000;
+pub const MOVE_AFTER_MS: u64 = Timeouts::DEFAULT.move_after_ms;
 /// A backend that alone has something a backup needs is waited for so long before the job fails.
 pub const GIVE_UP_AFTER_MS: u64 = 120_000;
 

@@ -13,22 +13,19 @@
 //! Which tablets a download task has is a function of the record alone (`placement`), so every leader numbers them alike.
 //! What a lost backend was to hold goes to others (`lost_backend`). A crash before the switch leaves the old data as it was; a new leader asks again for what is not recorded as done.
 
-use crate::action::{Action, Key, Task};
-use crate::cluster_status::Facts;
-use crate::common;
-use crate::lost_backend;
-use crate::placement::Placement;
-pub use crate::placement::{Part, parts};
-use crate::runtime_state::{Memory, Readiness};
+mod lost_backend;
+
+use crate::job::action::{Action, Key, Task};
+use crate::job::cluster_status::Facts;
+use crate::job::common;
+use crate::job::placement::Placement;
+pub use crate::job::placement::{Part, parts};
+use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState};
 use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
 
-/// So long the switch waits for loads into what it takes away, as DROP does. One that takes longer lacks backends, which may be why
-/// somebody restores: so the switch goes on. What the load went into is in the recycle bin all the same, with the load still
-/// on its way, and the job says so.
-const SETTLE_WITHIN_MS: u64 = 10_000;
 /// After this many failures of a download, the other replicas stop waiting for it and read the repository themselves.
 const READER_FAILURES: u32 = 3;
 /// How long purged tablets stay after the job has finished, for queries that began before the switch.
@@ -71,7 +68,9 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
             }
             let actions = everywhere(job, (memory, &placement), facts, Key::Activate, RestoreStep::Committing);
             // Loads that were committed before this state come to their end, so that what they went into can come back.
-            let settled_by = by_own_clock(job.times.transfer_finished, facts) + SETTLE_WITHIN_MS;
+            // The wait is bounded: a slower load lacks backends, which may be the reason for the restore. Its partitions then go
+            // to the recycle bin with the load still pending, and the job reports that.
+            let settled_by = by_own_clock(job.times.transfer_finished, facts) + memory.timeouts.settle_ms;
             let switches = matches!(actions.first(), Some(Action::Propose(_)));
             if switches && facts.unsettled > 0 && facts.now_ms < settled_by {
                 vec![Action::WakeAt(settled_by)]

@@ -3,14 +3,15 @@
 //! Nothing here is needed for correctness: a new leader starts with an empty memory and asks again; every task it repeats
 //! gives the same result.
 //!
-//! What an error means is decided in [`retry_policy`](crate::retry_policy) alone.
+//! What an error means is decided in [`retry_policy`](crate::job::retry_policy) alone.
 
-use crate::action::{Event, Fact, Key, Task};
-use crate::links::{LINKS, Links};
-use crate::placement::Kept;
-use crate::retry_policy::{Verdict, is_passing, verdict};
-use crate::stalled_backend::StalledBackends;
-use crate::verify_state::Verifying;
+use crate::job::action::{Event, Fact, Key, Task};
+use crate::job::links::{LINKS, Links};
+use crate::job::placement::Kept;
+use crate::job::retry_policy::{Verdict, is_passing, verdict};
+use crate::job::stalled_backend::StalledBackends;
+use crate::job::verify_state::Verifying;
+use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::job::{ManifestPart, RestoredBytes};
 use coffer_fe_meta::command::Counts;
 use coffer_proto::ids::{BackendId, TabletId};
@@ -59,7 +60,7 @@ pub struct Memory {
     /// Replicas that cannot serve this job, and why.
     pub bad: BTreeMap<(TabletId, BackendId), Error>,
     /// Backends whose uploads or downloads move nothing.
-    pub(super) vain: StalledBackends,
+    pub(crate) vain: StalledBackends,
     /// Finished uploads that are not recorded yet.
     pub uploaded: BTreeMap<u32, ManifestPart>,
     /// The file name of `__meta`.
@@ -73,9 +74,10 @@ pub struct Memory {
     /// Why the job cannot go on.
     pub fatal: Option<Error>,
     /// Of a restore: who downloads what.
-    pub(super) placement: Kept,
+    pub(crate) placement: Kept,
     /// Of a verification.
     pub verifying: Verifying,
+    pub(crate) timeouts: Timeouts,
 }
 
 /// Whether a task may start.
@@ -294,7 +296,7 @@ fn retry_at(now_ms: u64, failures: u32) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::retry_policy::{BAD_BYTES_TRIES, CLEANUP_TRIES};
+    use crate::job::retry_policy::{BAD_BYTES_TRIES, CLEANUP_TRIES};
 
     const B: BackendId = BackendId(1);
     const T: TabletId = TabletId(7);

@@ -32,11 +32,11 @@ impl Tries {
 
 /// Failed transfers by backend, until one of them moves something.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct StalledBackends(BTreeMap<BackendId, Tries>);
+pub(crate) struct StalledBackends(BTreeMap<BackendId, Tries>);
 
 impl StalledBackends {
     /// A transfer failed there, in a way that may pass.
-    pub(super) fn failed(&mut self, backend: BackendId, error: &Error, now_ms: u64) {
+    pub(crate) fn failed(&mut self, backend: BackendId, error: &Error, now_ms: u64) {
         let fresh = || Tries { count: 0, first_ms: now_ms, last_ms: now_ms, error: error.clone() };
         let tries = self.0.entry(backend).or_insert_with(fresh);
         *tries = Tries {
@@ -48,22 +48,22 @@ impl StalledBackends {
     }
 
     /// Something of a transfer there is done.
-    pub(super) fn stored(&mut self, backend: BackendId) {
+    pub(crate) fn stored(&mut self, backend: BackendId) {
         self.0.remove(&backend);
     }
 
     /// Whether nothing was moved there since a try failed: it may turn out to be cut off, too.
-    pub(super) fn is_in_doubt(&self, backend: BackendId, now_ms: u64) -> bool {
+    pub(crate) fn is_in_doubt(&self, backend: BackendId, now_ms: u64) -> bool {
         self.0.get(&backend).is_some_and(|tries| now_ms < tries.last_ms + AVOIDED_MS)
     }
 
     /// Whether other backends are better asked.
-    pub(super) fn avoids(&self, backend: BackendId, now_ms: u64) -> bool {
+    pub(crate) fn avoids(&self, backend: BackendId, now_ms: u64) -> bool {
         self.is_in_doubt(backend, now_ms) && self.0.get(&backend).is_some_and(Tries::are_in_vain)
     }
 
     /// For the warnings of the job.
-    pub(super) fn in_words(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn in_words(&self) -> impl Iterator<Item = String> {
         let vain = self.0.iter().filter(|(_, tries)| tries.are_in_vain());
         vain.map(|(backend, tries)| {
             let minutes = VAIN_AFTER_MS / 60_000;

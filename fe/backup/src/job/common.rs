@@ -1,15 +1,15 @@
 //! What the plans of all kinds of job share: ending one, and cleaning up after its end. Pure.
 
-use crate::action::{Action, Key, Task};
-use crate::cluster_status::Facts;
-use crate::runtime_state::{Memory, Readiness};
+use crate::job::action::{Action, Key, Task};
+use crate::job::cluster_status::Facts;
+use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::command::Command;
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_stdx::Error;
 
 /// Tasks of one job that run on one backend at a time.
-pub(super) const TASKS_PER_BACKEND: usize = 4;
+pub(crate) const TASKS_PER_BACKEND: usize = 4;
 
 /// A leader writes down for the first time after so long how much of its timeout a job used up; what ends sooner needs none.
 const FIRST_TALLY_MS: u64 = 1_000;
@@ -18,7 +18,7 @@ const TALLY_EVERY_MS: u64 = 300_000;
 
 /// Write down how long the job runs, or say when that is due: when it ran as long again as is written down. So a leader that
 /// is lost takes at most half of its time with it, however soon that is, and a job ends also where leaders change often.
-pub(super) fn tally(job: JobId, written_ms: u64, facts: &Facts) -> Action {
+pub(crate) fn tally(job: JobId, written_ms: u64, facts: &Facts) -> Action {
     let here = facts.now_ms.saturating_sub(facts.began_ms);
     let written_here = written_ms.saturating_sub(facts.spent_ms);
     let due = written_here + written_here.clamp(FIRST_TALLY_MS, TALLY_EVERY_MS);
@@ -32,13 +32,13 @@ pub(super) fn tally(job: JobId, written_ms: u64, facts: &Facts) -> Action {
 }
 
 /// Give a job up for this reason.
-pub(super) fn cancel(job: JobId, error: &Error, now_ms: u64) -> Vec<Action> {
+pub(crate) fn cancel(job: JobId, error: &Error, now_ms: u64) -> Vec<Action> {
     let error = JobError { kind: error.kind().name().to_owned(), message: error.message().to_owned() };
     vec![Action::Propose(Command::CancelJob { job, error, now_ms })]
 }
 
 /// The timeout of a job, with what held it up: TaskErrMsg ends with the job.
-pub(super) fn too_late(text: String, memory: &Memory) -> Error {
+pub(crate) fn too_late(text: String, memory: &Memory) -> Error {
     let last = memory.tasks.values().filter(|task| task.error.is_some()).max_by_key(|task| task.retry_at);
     match last.and_then(|task| task.error.as_ref()) {
         Some(error) => Error::timeout(format!("{text}; the last error of a task was: {error}")),
@@ -47,12 +47,12 @@ pub(super) fn too_late(text: String, memory: &Memory) -> Error {
 }
 
 /// Start a task if it may start, or say when.
-pub(super) fn start(memory: &Memory, facts: &Facts, task: Task, actions: &mut Vec<Action>) {
+pub(crate) fn start(memory: &Memory, facts: &Facts, task: Task, actions: &mut Vec<Action>) {
     start_with(memory, facts, task.key, || task, actions);
 }
 
 /// The same for a task that is made only when it starts.
-pub(super) fn start_with(
+pub(crate) fn start_with(
     memory: &Memory,
     facts: &Facts,
     key: Key,
@@ -67,7 +67,7 @@ pub(super) fn start_with(
 }
 
 /// Start one task on each of these backends. True when all are done.
-pub(super) fn on_each(
+pub(crate) fn on_each(
     memory: &Memory,
     facts: &Facts,
     tasks: impl IntoIterator<Item = Task>,
@@ -83,7 +83,7 @@ pub(super) fn on_each(
 
 /// Stop every task that is not part of cleaning up. What this frontend writes itself is awaited instead: a write that was
 /// sent may still happen, and must not happen after its leftovers were removed. True when none is left.
-pub(super) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
+pub(crate) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
     let mut clear = true;
     for (key, task) in &memory.tasks {
         match key {
@@ -106,7 +106,7 @@ pub(super) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
 }
 
 /// Release the job on every backend that is there; the others are released when they come back. True when done.
-pub(super) fn release(memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) -> bool {
+pub(crate) fn release(memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) -> bool {
     let there: Vec<BackendId> = facts.backends.keys().copied().filter(|backend| facts.up(*backend)).collect();
     let task = |backend| Task { key: Key::Release(backend), backend: Some(backend), tablets: Vec::new() };
     on_each(memory, facts, there.into_iter().map(task), actions)

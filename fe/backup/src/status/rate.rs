@@ -7,24 +7,24 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How far back a rate looks. Small packs count when they are stored, so that less would jump.
-pub(super) const WINDOW: Duration = Duration::from_secs(15);
+pub(crate) const WINDOW: Duration = Duration::from_secs(15);
 /// From one sample to the next at least; so there are never more than some thirty.
 const STEP: Duration = Duration::from_millis(500);
 
 /// Samples of the last seconds: when, since the beginning, and how many bytes were moved then.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Rate {
+pub(crate) struct Rate {
     samples: VecDeque<(Duration, u64)>,
 }
 
 impl Rate {
     /// Whether the last sample is old enough for another.
-    pub(super) fn is_due(&self, at: Duration) -> bool {
+    pub(crate) fn is_due(&self, at: Duration) -> bool {
         self.samples.back().is_none_or(|(last, _)| at.saturating_sub(*last) >= STEP)
     }
 
     /// So many bytes were moved at this time. Of the samples out of the window the youngest stays.
-    pub(super) fn note(&mut self, at: Duration, bytes: u64) {
+    pub(crate) fn note(&mut self, at: Duration, bytes: u64) {
         if self.samples.back().is_some_and(|(_, before)| bytes < *before) {
             // A task began anew: what it had moved is no measure any more.
             self.samples.clear();
@@ -37,7 +37,7 @@ impl Rate {
     }
 
     /// Bytes per second over the window that ends now, with so many bytes moved; `None` when none moved.
-    pub(super) fn per_second(&self, now: Duration, bytes: u64) -> Option<f64> {
+    pub(crate) fn per_second(&self, now: Duration, bytes: u64) -> Option<f64> {
         let start = now.saturating_sub(WINDOW);
         let outside = self.samples.iter().rev().find(|(at, _)| *at <= start);
         let (from, before) = outside.or(self.samples.front())?;

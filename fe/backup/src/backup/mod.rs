@@ -12,17 +12,23 @@
 //! A crash of the leader loses only memory: the next one links again (which finds the links of before) and goes on with
 //! the parts that are not recorded as done.
 
-use crate::action::{Action, Key, Task};
-use crate::cluster_status::{AWAIT_HOLDER_MS, Facts, GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
-use crate::common;
-use crate::links::{LINKS, Links};
-use crate::replicas::{Able, Can, Choice, Load, in_turn};
-use crate::runtime_state::{Memory, Readiness};
+pub(crate) mod bases;
+pub mod boundaries;
+pub mod estimate;
+mod replicas;
+pub mod snapshot;
+
+use crate::job::action::{Action, Key, Task};
+use crate::job::cluster_status::{AWAIT_HOLDER_MS, Facts, GIVE_UP_AFTER_MS, Health};
+use crate::job::common;
+use crate::job::links::{LINKS, Links};
+use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, ManifestPart, Sweep, UploadPart};
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_fe_meta::command::{Command, Counts};
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
+use replicas::{Able, Can, Choice, Load, in_turn};
 use std::collections::{BTreeMap, HashMap};
 
 /// Tablets in one snapshot task.
@@ -248,7 +254,7 @@ fn must_move(number: u32, part: &UploadPart, memory: &Memory, facts: &Facts) -> 
         Health::Gone => true,
         // What it has stored already would be sent again: a restart is awaited.
         Health::Down { for_ms, .. } if task.is_some_and(|task| task.stored > 0) => *for_ms >= GIVE_UP_AFTER_MS,
-        Health::Down { for_ms, .. } => *for_ms >= MOVE_AFTER_MS,
+        Health::Down { for_ms, .. } => *for_ms >= memory.timeouts.move_after_ms,
         Health::Up => {
             let in_vain = !facts.repository_away && memory.vain.avoids(part.backend, facts.now_ms);
             let is_bad = |tablet: &TabletId| memory.bad.contains_key(&(*tablet, part.backend));
@@ -340,9 +346,9 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
         match facts.health(part.backend) {
             Health::Up => {}
             Health::Down { for_ms, .. } => {
-                let limits = [MOVE_AFTER_MS, GIVE_UP_AFTER_MS, AWAIT_HOLDER_MS];
+                let limits = [memory.timeouts.move_after_ms, GIVE_UP_AFTER_MS, AWAIT_HOLDER_MS];
                 let left = limits.into_iter().find_map(|limit| limit.checked_sub(*for_ms).filter(|left| *left > 0));
-                actions.push(Action::WakeAt(facts.now_ms + left.unwrap_or(MOVE_AFTER_MS)));
+                actions.push(Action::WakeAt(facts.now_ms + left.unwrap_or(memory.timeouts.move_after_ms)));
                 continue;
             }
             Health::Gone => continue,
@@ -364,7 +370,7 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
             // A tablet that this replica cannot give waits for another replica, see `moved`.
             let ours = part.tablets.iter().filter(|id| !memory.links.has(**id, part.backend));
             let ours = ours.filter(|id| !memory.bad.contains_key(&(**id, part.backend)));
-            actions.push(Action::WakeAt(facts.now_ms + MOVE_AFTER_MS));
+            actions.push(Action::WakeAt(facts.now_ms + memory.timeouts.move_after_ms));
             missing.entry(part.backend).or_default().extend(ours);
             continue;
         }

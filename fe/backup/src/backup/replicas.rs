@@ -1,8 +1,8 @@
 //! Which replicas of a tablet can serve a backup, and which one is the best. Pure.
 
-use crate::action::Key;
-use crate::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health};
-use crate::runtime_state::{Memory, Readiness};
+use crate::job::action::Key;
+use crate::job::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health};
+use crate::job::runtime_state::{Memory, Readiness};
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 const LINK_TRIES: u32 = 3;
 
 /// Tablets per backend, as far as chosen.
-pub(super) type Load = BTreeMap<BackendId, usize>;
+pub(crate) type Load = BTreeMap<BackendId, usize>;
 
 /// Whether a backend can make the snapshot of a tablet, or has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Can {
+pub(crate) enum Can {
     /// Now.
     Now,
     /// When its task has ended.
@@ -30,27 +30,27 @@ pub(super) enum Can {
 }
 
 /// What all backends can do, looked at once in a plan: there may be very many tablets.
-pub(super) struct Able<'p> {
+pub(crate) struct Able<'p> {
     memory: &'p Memory,
     facts: &'p Facts,
     backends: BTreeMap<BackendId, Can>,
 }
 
 /// The backends of a tablet, beginning with another one for each.
-pub(super) fn in_turn(tablet: &Tablet) -> impl Iterator<Item = BackendId> {
+pub(crate) fn in_turn(tablet: &Tablet) -> impl Iterator<Item = BackendId> {
     let count = tablet.replicas.len();
     let first = (tablet.id.0 % count.max(1) as u64) as usize;
     tablet.replicas.iter().copied().cycle().skip(first).take(count)
 }
 
 impl<'p> Able<'p> {
-    pub(super) fn new(memory: &'p Memory, facts: &'p Facts) -> Able<'p> {
+    pub(crate) fn new(memory: &'p Memory, facts: &'p Facts) -> Able<'p> {
         let backends = facts.backends.iter().map(|(backend, health)| (*backend, can(*backend, health, memory, facts)));
         Able { memory, facts, backends: backends.collect() }
     }
 
     /// Whether this one can serve this tablet.
-    pub(super) fn can(&self, tablet: TabletId, backend: BackendId) -> Can {
+    pub(crate) fn can(&self, tablet: TabletId, backend: BackendId) -> Can {
         if !self.memory.bad.is_empty() && self.memory.bad.contains_key(&(tablet, backend)) {
             return Can::Not;
         }
@@ -58,7 +58,7 @@ impl<'p> Able<'p> {
     }
 
     /// When nobody can now: when to look again, or why there is no use in it.
-    pub(super) fn wait(&self, tablet: &Tablet, version: u64) -> Result<u64, Error> {
+    pub(crate) fn wait(&self, tablet: &Tablet, version: u64) -> Result<u64, Error> {
         let times = in_turn(tablet).filter_map(|backend| match self.can(tablet.id, backend) {
             Can::Soon(at) | Can::Later(at) => Some(at),
             Can::Now | Can::Next => Some(self.facts.now_ms),
@@ -85,7 +85,7 @@ impl<'p> Able<'p> {
 
     /// Of the replicas that can serve, one that has the snapshot already, on the backend with the least to do. One that
     /// uploads in vain is the last choice.
-    pub(super) fn choose(&self, tablet: &Tablet, version: u64, load: &Load) -> Choice {
+    pub(crate) fn choose(&self, tablet: &Tablet, version: u64, load: &Load) -> Choice {
         let able = in_turn(tablet).filter(|backend| matches!(self.can(tablet.id, *backend), Can::Now | Can::Next));
         let best = able.min_by_key(|backend| {
             let in_vain = self.memory.vain.avoids(*backend, self.facts.now_ms);
@@ -115,7 +115,7 @@ fn can(backend: BackendId, health: &Health, memory: &Memory, facts: &Facts) -> C
 }
 
 /// Which replica serves a tablet.
-pub(super) enum Choice {
+pub(crate) enum Choice {
     /// This one, now.
     Take(BackendId),
     /// None yet.

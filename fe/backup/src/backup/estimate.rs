@@ -1,7 +1,7 @@
 //! What a backup would upload, for EXPLAIN BACKUP. One current replica of each tablet plans the upload as a job would.
 
 use crate::backup::UPLOAD_BATCH;
-use crate::bases::{Bases, Candidates};
+use crate::backup::bases::{Bases, Candidates};
 use coffer_fe_cluster::backends::{Backends, Replica};
 use coffer_fe_meta::catalog::job::BackupJob;
 use coffer_fe_meta::state::State;

@@ -1,6 +1,6 @@
 //! The closed list of what a job may ask for, and of what comes back.
 
-use crate::verify_state::Listing;
+use crate::job::verify_state::Listing;
 use coffer_fe_meta::catalog::job::{ManifestPart, RestoredBytes};
 use coffer_fe_meta::catalog::verify::VerifyResult;
 use coffer_fe_meta::command::{Command, Counts};

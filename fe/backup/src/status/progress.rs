@@ -1,11 +1,11 @@
 //! How running jobs get on, for SHOW: in memory of the leader, never replicated.
 //!
 //! The driver of a job puts in its tasks after every plan; bytes and files arrive in between from the backends. Rates are
-//! of the last seconds that this leader saw, see [`rate`](crate::rate).
+//! of the last seconds that this leader saw, see [`rate`](crate::status::rate).
 
-use crate::action::Key;
-use crate::rate::{Rate, WINDOW};
-use crate::runtime_state::Memory;
+use crate::job::action::Key;
+use crate::job::runtime_state::Memory;
+use crate::status::rate::{Rate, WINDOW};
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_proto::v1::Progress;
 use std::collections::BTreeMap;
@@ -132,7 +132,7 @@ impl ProgressBoard {
         let mut jobs = self.jobs();
         let board = jobs.entry(job).or_default();
         let old = std::mem::take(&mut board.shown.tasks);
-        let task = |(key, task): (&Key, &crate::runtime_state::TaskMemory)| {
+        let task = |(key, task): (&Key, &crate::job::runtime_state::TaskMemory)| {
             let kept = old.get(key).filter(|_| task.running).map(|task| task.progress);
             let shown = TaskProgress {
                 backend: task.backend,
@@ -179,7 +179,7 @@ impl ProgressBoard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::action::Task;
+    use crate::job::action::Task;
 
     #[test]
     fn errors_are_told_as_long_as_they_hold() {

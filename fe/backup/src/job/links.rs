@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 /// Replicas of a tablet that link its snapshot. Compaction forgets a pinned version some time after the cut, so that a backend
 /// which is lost later would take the only copy of it along.
-pub(super) const LINKS: usize = 2;
+pub(crate) const LINKS: usize = 2;
 
 /// The snapshot of one tablet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +35,7 @@ impl Links {
     }
 
     /// A backend made the snapshot of a tablet. True when that is the first one this leader hears of.
-    pub(super) fn add(&mut self, tablet: TabletId, backend: BackendId, bytes: u64) -> bool {
+    pub(crate) fn add(&mut self, tablet: TabletId, backend: BackendId, bytes: u64) -> bool {
         let known = self.0.len();
         let made = self.0.entry(tablet).or_insert_with(|| Made { on: Vec::with_capacity(LINKS), bytes });
         if !made.on.contains(&backend) {
@@ -45,7 +45,7 @@ impl Links {
     }
 
     /// A backend does not have it any more.
-    pub(super) fn remove(&mut self, tablet: TabletId, backend: BackendId) {
+    pub(crate) fn remove(&mut self, tablet: TabletId, backend: BackendId) {
         if let Some(made) = self.0.get_mut(&tablet) {
             made.on.retain(|other| *other != backend);
         }

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Tablets in one download task.
 const DOWNLOAD_BATCH: usize = 500;
 /// Bytes of schemas in one download task, estimated: every tablet of a task carries the schema of its table.
-pub(super) const SCHEMA_BYTES: usize = 4 << 20;
+pub(crate) const SCHEMA_BYTES: usize = 4 << 20;
 
 /// One download task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,13 +30,13 @@ pub struct Part {
 
 /// The places of a restore.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Placement {
+pub(crate) struct Placement {
     /// All download tasks; their position, from 1, is their number.
-    pub(super) parts: Vec<Part>,
+    pub(crate) parts: Vec<Part>,
     /// Tablets with files by the backend that will hold them.
-    pub(super) by_backend: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
+    pub(crate) by_backend: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
     /// Every backend that will hold a replica, with or without files.
-    pub(super) homes: BTreeSet<BackendId>,
+    pub(crate) homes: BTreeSet<BackendId>,
     /// The tasks that restore each tablet, without void ones. Empty without a transfer plan.
     holders: HashMap<TabletId, Vec<u32>>,
     /// For each task, the distinct values of `holders` among its tablets.
@@ -116,7 +116,7 @@ fn schema_bytes(table: &Table) -> usize {
 
 impl Placement {
     /// Of a job, after all its moves.
-    pub(super) fn of(job: &RestoreJob) -> Placement {
+    pub(crate) fn of(job: &RestoreJob) -> Placement {
         let parts = parts(job);
         let mut by_backend: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
         for part in parts.iter().filter(|part| !part.void) {
@@ -139,19 +139,19 @@ impl Placement {
     }
 
     /// The backend of a task.
-    pub(super) fn backend(&self, task: u32) -> BackendId {
+    pub(crate) fn backend(&self, task: u32) -> BackendId {
         self.parts[task as usize - 1].backend
     }
 
     /// Whether a task has a tablet that no task `serves` yet, but that an earlier one is `bringing`.
-    pub(super) fn waits(&self, task: u32, serves: impl Fn(u32) -> bool, bringing: impl Fn(u32) -> bool) -> bool {
+    pub(crate) fn waits(&self, task: u32, serves: impl Fn(u32) -> bool, bringing: impl Fn(u32) -> bool) -> bool {
         self.overlaps[task as usize - 1].iter().any(|holders| {
             !holders.iter().any(|other| serves(*other)) && holders.iter().any(|other| *other < task && bringing(*other))
         })
     }
 
     /// The backend that a task copies a tablet from: that of the first other task that `serves` it.
-    pub(super) fn peer(&self, task: u32, tablet: TabletId, serves: impl Fn(u32) -> bool) -> Option<BackendId> {
+    pub(crate) fn peer(&self, task: u32, tablet: TabletId, serves: impl Fn(u32) -> bool) -> Option<BackendId> {
         let others = self.holders.get(&tablet)?.iter().filter(|other| **other != task);
         others.copied().find(|other| serves(*other)).map(|other| self.backend(other))
     }
@@ -163,7 +163,7 @@ pub(crate) struct Kept(Mutex<Option<(usize, Arc<Placement>)>>);
 
 impl Kept {
     /// The placement of the job, which is always the same job.
-    pub(super) fn of(&self, job: &RestoreJob) -> Arc<Placement> {
+    pub(crate) fn of(&self, job: &RestoreJob) -> Arc<Placement> {
         // Nothing panics while it holds the lock with the value half changed.
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match &*kept {
@@ -179,7 +179,7 @@ impl Kept {
 
 impl Kept {
     /// The numbers of a backend's download tasks, as of the last plan.
-    pub(super) fn tasks_of(&self, backend: BackendId) -> Vec<u32> {
+    pub(crate) fn tasks_of(&self, backend: BackendId) -> Vec<u32> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let parts = kept.iter().flat_map(|(_, placement)| (1..).zip(&placement.parts));
         parts.filter(|(_, part)| part.backend == backend).map(|(number, _)| number).collect()

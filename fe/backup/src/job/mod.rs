@@ -1,0 +1,12 @@
+//! The model that all job planners share: their inputs, their actions and the leader's state of a running job.
+
+pub mod action;
+pub mod cluster_status;
+pub(crate) mod common;
+pub(crate) mod lease;
+pub(crate) mod links;
+pub(crate) mod placement;
+pub(crate) mod retry_policy;
+pub mod runtime_state;
+pub(crate) mod stalled_backend;
+pub mod verify_state;
