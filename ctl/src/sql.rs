@@ -4,7 +4,7 @@
 //! between two statements goes unnoticed.
 
 use coffer_ddl::properties::quoted;
-use coffer_stdx::error::Reason;
+use coffer_proto::messages::sql_error_reason;
 use coffer_stdx::{Error, ErrorKind, Result};
 use mysql_async::prelude::{Query, Queryable};
 use mysql_async::{Conn, Opts, OptsBuilder, QueryResult, SslOpts, TextProtocol, Value};
@@ -261,7 +261,7 @@ pub(crate) const TLS_REQUIRED: u16 = 3159;
 fn classify(error: &mysql_async::Error, message: String) -> Error {
     let classified = Error::new(kind_of(error), message);
     let mysql_async::Error::Server(server) = error else { return classified };
-    classified.numbered(server.code).with_reason(server.message.contains("lead").then_some(Reason::NoLeader))
+    classified.numbered(server.code).with_reason(sql_error_reason(&server.message))
 }
 
 fn kind_of(error: &mysql_async::Error) -> ErrorKind {
@@ -282,6 +282,7 @@ pub(crate) fn properties_clause(properties: &[(String, String)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coffer_stdx::error::Reason;
 
     #[test]
     fn a_row_reads_by_name_and_prints_vertically() {
@@ -315,5 +316,8 @@ mod tests {
         assert_eq!(answer(3159, "Connections using insecure transport are prohibited"), (TLS_REQUIRED, None));
         let no_leader = "Node catalog is not ready, please wait for a while. No leader answered within 10 s";
         assert_eq!(answer(1105, no_leader), (1105, Some(Reason::NoLeader)));
+        let lost = "the leader was lost while it ran the statement (timeout); it may or may not have taken effect";
+        assert_eq!(answer(1105, lost), (1105, Some(Reason::NoLeader)));
+        assert_eq!(answer(1105, "key column 'lead_id' cannot be of type DOUBLE"), (1105, None));
     }
 }

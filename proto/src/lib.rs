@@ -7,6 +7,7 @@ pub mod channel;
 pub mod door;
 pub mod http;
 pub mod ids;
+pub mod messages;
 pub mod options;
 pub mod scan;
 pub mod secret;

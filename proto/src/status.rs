@@ -1,6 +1,7 @@
 //! Our error kinds as gRPC statuses and back, one table. The exact kind travels in the status details as its name;
 //! the gRPC code is a courtesy to other tools and the fallback for errors that tonic itself makes.
 
+use crate::messages::CATALOG_NOT_READY;
 use crate::v1::WireError;
 use coffer_stdx::error::Reason;
 use coffer_stdx::{Error, ErrorKind};
@@ -96,7 +97,7 @@ fn legacy_reason(kind: ErrorKind, message: &str) -> Option<Reason> {
     match kind {
         ErrorKind::Denied => message.contains("was dropped from cluster").then_some(Reason::FrontendDropped),
         ErrorKind::Unavailable | ErrorKind::NotLeader => {
-            message.starts_with("Node catalog is not ready").then_some(Reason::NoLeader)
+            message.starts_with(CATALOG_NOT_READY).then_some(Reason::NoLeader)
         }
         ErrorKind::AlreadyExists => Some(match message.rsplit_once("status [")?.1.trim_end_matches("].") {
             "PREPARE" => Reason::LabelRunning,

@@ -8,6 +8,7 @@ use crate::sql::Login;
 use base64::Engine;
 use bytes::Bytes;
 use coffer_proto::authority::{Authority, Refused};
+use coffer_proto::messages::DATA_QUALITY_ERROR;
 use coffer_stdx::{Error, Result};
 use futures::{Stream, TryStreamExt};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -176,7 +177,7 @@ fn outcome(response: &Response<Bytes>) -> Result<Outcome> {
         "Publish Timeout" => Ok(Outcome::Committed),
         "Label Already Exists" => Ok(Outcome::LabelTaken),
         _ if matches!(code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(Error::denied(answer.message)),
-        _ if answer.message.contains("DATA_QUALITY_ERROR") => Err(Error::conflict(answer.message)),
+        _ if answer.message.contains(DATA_QUALITY_ERROR) => Err(Error::conflict(answer.message)),
         // The answer does not say whether a failure will pass, and the label makes another try safe.
         _ => Err(Error::unavailable(answer.message)),
     }

@@ -9,6 +9,7 @@ use super::read::read_file;
 use super::reply::{Outcome, Reply};
 use super::{StreamDeps, frontend};
 use crate::load::coordinator::{Coordinator, Written};
+use coffer_proto::messages::DATA_QUALITY_ERROR;
 use coffer_proto::v1;
 use coffer_stdx::{Error, Result};
 use std::time::{Duration, Instant};
@@ -181,7 +182,7 @@ async fn load(
     if filtered as f64 > request.options.max_filter_ratio * meant as f64 {
         let first = counts.rejects.first().unwrap_or_default();
         return Err(Error::invalid(format!(
-            "[DATA_QUALITY_ERROR]too many filtered rows: {filtered} of {meant}, max_filter_ratio is {}; first: {first}",
+            "{DATA_QUALITY_ERROR}too many filtered rows: {filtered} of {meant}, max_filter_ratio is {}; first: {first}",
             request.options.max_filter_ratio
         )));
     }

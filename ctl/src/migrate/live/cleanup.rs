@@ -4,6 +4,7 @@ use super::link::Link;
 use super::marks::{MIGRATION, Obstacle};
 use crate::migrate::database::{Properties, STANDBY_SNAPSHOT, get};
 use crate::screen;
+use coffer_proto::messages::NO_INFO_FILE;
 use coffer_stdx::Result;
 
 impl Link {
@@ -27,8 +28,7 @@ impl Link {
         }
         let mut outcome = Ok(());
         // Snapshots without an info file are left to PRUNE.
-        for row in listed.iter().filter(|row| !row.get("Status").contains("No info file") && row.get("Hold") != "true")
-        {
+        for row in listed.iter().filter(|row| !row.get("Status").contains(NO_INFO_FILE) && row.get("Hold") != "true") {
             if is_obsolete(row.get("Snapshot"), &standby, &self.latest) {
                 outcome = outcome.and(self.source.drop_snapshot(repository, row.get("Snapshot")).await);
             }
