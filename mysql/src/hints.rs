@@ -1,6 +1,6 @@
 //! Comments to execute, `/*!40101 SET NAMES utf8 */`: dumps and drivers hide in them what only MySQL understands.
 
-use crate::lex::{Lexer, Piece};
+use crate::lex::{Comments, Kind, tokens};
 use std::borrow::Cow;
 
 /// Comments for servers newer than this stay comments. As the version that `ServerOptions` tells by default.
@@ -14,7 +14,7 @@ pub fn expand(sql: &str) -> Cow<'_, str> {
     }
     let mut out = String::with_capacity(sql.len());
     let mut at = 0;
-    for (_, range) in Lexer::new(sql).filter(|(piece, _)| *piece == Piece::Opaque) {
+    for (_, range) in tokens(sql, Comments::Whole).filter(|(kind, _)| *kind == Kind::Executable) {
         if let Some(inside) = sql[range.clone()].strip_prefix("/*!") {
             out.push_str(&sql[at..range.start]);
             push_expanded(&mut out, inside);

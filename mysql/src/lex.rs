@@ -3,76 +3,82 @@
 //! The rules are those of MySQL with its default modes: backslash escapes in strings, `--` opens a comment only when
 //! blank space follows, `#` opens one always, block comments do not nest, `/*!` is text to execute.
 
-/// What stands at one place of the text.
+use std::ops::Range;
+
+/// The kind of a token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Piece {
-    /// Blank space or a comment.
-    Nothing,
-    /// A quoted string or name, or a comment to execute.
-    Opaque,
+#[non_exhaustive]
+pub enum Kind {
+    /// One byte of ASCII white space.
+    Blank,
+    /// A comment with its delimiters, but without the newline that ends it.
+    Comment,
+    /// A `/*!` comment, or only its opening under [`Comments::EnterExecutable`].
+    Executable,
+    /// A string or name with its quotes.
+    Quoted,
+    /// A string or name without a closing quote. It runs to the end of the text.
+    Unclosed,
+    /// Letters, digits, `_`, `$` and characters outside ASCII.
+    Word,
     /// One other byte.
-    Byte(u8),
+    Symbol(u8),
 }
 
-/// Walks over a text piece by piece.
-pub(crate) struct Lexer<'a> {
-    bytes: &'a [u8],
-    at: usize,
+/// How comments are read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Comments {
+    /// Each comment is one token. As in MySQL, a control character after `--` counts as blank space.
+    Whole,
+    /// The text of a `/*!` comment is split into tokens like the text around it.
+    EnterExecutable,
+    /// Comment delimiters are ordinary symbols.
+    AsText,
 }
 
-impl<'a> Lexer<'a> {
-    /// Walk over `sql`.
-    pub(crate) fn new(sql: &'a str) -> Lexer<'a> {
-        Lexer { bytes: sql.as_bytes(), at: 0 }
-    }
+/// The tokens of `sql` with their byte ranges. They cover the whole text, which need not be valid SQL.
+pub fn tokens(sql: &str, comments: Comments) -> impl Iterator<Item = (Kind, Range<usize>)> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let (kind, length) = first_token(&sql[at..], comments)?;
+        at += length;
+        Some((kind, at - length..at))
+    })
+}
 
-    /// The end of the quoted thing that starts at `at`.
-    fn quoted_end(&self, quote: u8) -> usize {
-        let mut at = self.at + 1;
-        while let Some(byte) = self.bytes.get(at) {
-            match byte {
-                b'\\' if quote != b'`' => at += 2,
-                byte if *byte == quote => return at + 1,
-                _ => at += 1,
-            }
+/// The kind and byte length of the token that `sql` starts with; `None` if `sql` is empty.
+pub fn first_token(sql: &str, comments: Comments) -> Option<(Kind, usize)> {
+    let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..);
+    let is_blank = |byte: u8| byte.is_ascii_whitespace() || (comments == Comments::Whole && byte <= b' ');
+    let line = || sql.find('\n').unwrap_or(sql.len());
+    let block = || sql[2..].find("*/").map_or(sql.len(), |inside| inside + "/**/".len());
+    Some(match *sql.as_bytes() {
+        [] => return None,
+        [b'\'' | b'"' | b'`', ..] => quoted(sql.as_bytes()),
+        [first, ..] if is_word(&first) => (Kind::Word, sql.bytes().take_while(is_word).count()),
+        [first, ..] if first.is_ascii_whitespace() => (Kind::Blank, 1),
+        [first, ..] if comments == Comments::AsText => (Kind::Symbol(first), 1),
+        [b'#', ..] | [b'-', b'-'] => (Kind::Comment, line()),
+        [b'-', b'-', next, ..] if is_blank(next) => (Kind::Comment, line()),
+        [b'/', b'*', b'!', ..] if comments == Comments::EnterExecutable => (Kind::Executable, "/*!".len()),
+        [b'/', b'*', b'!', ..] => (Kind::Executable, block()),
+        [b'/', b'*', ..] => (Kind::Comment, block()),
+        [first, ..] => (Kind::Symbol(first), 1),
+    })
+}
+
+fn quoted(text: &[u8]) -> (Kind, usize) {
+    let (quote, mut at) = (text[0], 1);
+    while let Some(&byte) = text.get(at) {
+        if (byte == b'\\' && quote != b'`') || (byte == quote && text.get(at + 1) == Some(&quote)) {
+            at += 1;
+        } else if byte == quote {
+            return (Kind::Quoted, at + 1);
         }
-        self.bytes.len()
+        at += 1;
     }
-
-    fn line_end(&self) -> usize {
-        self.bytes[self.at..].iter().position(|byte| *byte == b'\n').map_or(self.bytes.len(), |end| self.at + end + 1)
-    }
-
-    fn block_end(&self) -> usize {
-        let inside = self.at + 2;
-        self.bytes
-            .get(inside..)
-            .and_then(|rest| rest.windows(2).position(|pair| pair == b"*/"))
-            .map_or(self.bytes.len(), |end| inside + end + 2)
-    }
-}
-
-impl Iterator for Lexer<'_> {
-    /// The piece and the range of bytes it covers.
-    type Item = (Piece, std::ops::Range<usize>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let rest = self.bytes.get(self.at..)?;
-        let (piece, end) = match *rest {
-            [] => return None,
-            [quote @ (b'\'' | b'"' | b'`'), ..] => (Piece::Opaque, self.quoted_end(quote)),
-            [b'#', ..] | [b'-', b'-'] => (Piece::Nothing, self.line_end()),
-            [b'-', b'-', blank, ..] if blank <= b' ' => (Piece::Nothing, self.line_end()),
-            [b'/', b'*', b'!', ..] => (Piece::Opaque, self.block_end()),
-            [b'/', b'*', ..] => (Piece::Nothing, self.block_end()),
-            [blank, ..] if blank.is_ascii_whitespace() => (Piece::Nothing, self.at + 1),
-            [byte, ..] => (Piece::Byte(byte), self.at + 1),
-        };
-        let end = end.min(self.bytes.len());
-        let range = self.at..end;
-        self.at = end;
-        Some((piece, range))
-    }
+    (Kind::Unclosed, text.len())
 }
 
 #[cfg(test)]
@@ -80,37 +86,46 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn shape(sql: &str) -> String {
-        Lexer::new(sql)
-            .map(|(piece, _)| match piece {
-                Piece::Nothing => '_',
-                Piece::Opaque => 'Q',
-                Piece::Byte(byte) => char::from(byte),
+    fn shape(sql: &str, comments: Comments) -> String {
+        tokens(sql, comments)
+            .map(|(kind, range)| match kind {
+                Kind::Blank | Kind::Comment => "_",
+                Kind::Executable => "X",
+                Kind::Quoted => "Q",
+                Kind::Unclosed => "U",
+                Kind::Word | Kind::Symbol(_) => &sql[range],
             })
             .collect()
+    }
+
+    #[test]
+    fn comments_can_be_entered_or_ignored() {
+        let sql = "/*!a*/ /*b*/ #'c'";
+        assert_eq!(shape(sql, Comments::EnterExecutable), "Xa*/____");
+        assert_eq!(shape(sql, Comments::AsText), "/*!a*/_/*b*/_#Q");
     }
 
     #[test]
     fn quotes_and_comments_are_single_pieces() {
         for (sql, expected) in [
             ("a'b;c'd", "aQd"),
-            ("'a''b'", "QQ"),
+            ("'a''b'", "Q"),
             (r"'a\'b'c", "Qc"),
             (r#""a\"b"c"#, "Qc"),
             (r"`a\`c", "Qc"),
             ("a--1", "a--1"),
-            ("a-- 1\nb", "a_b"),
+            ("a-- 1\nb", "a__b"),
             ("--", "_"),
-            ("#x\ny", "_y"),
+            ("#x\ny", "__y"),
             ("/* ; */a", "_a"),
-            ("/*!40101 x */a", "Qa"),
+            ("/*!40101 x */a", "Xa"),
             ("/*", "_"),
             ("/*/", "_"),
-            ("'open", "Q"),
-            (r"'open\", "Q"),
+            ("'open", "U"),
+            (r"'open\", "U"),
             ("1/2", "1/2"),
         ] {
-            assert_eq!(shape(sql), expected, "{sql}");
+            assert_eq!(shape(sql, Comments::Whole), expected, "{sql}");
         }
     }
 
@@ -118,7 +133,7 @@ mod tests {
         #[test]
         fn pieces_cover_the_text(sql in r#"([a-z;?'"`\\#*/! \n-]|é){0,40}"#) {
             let mut at = 0;
-            for (_, range) in Lexer::new(&sql) {
+            for (_, range) in tokens(&sql, Comments::Whole) {
                 prop_assert_eq!(range.start, at);
                 prop_assert!(range.end > range.start);
                 at = range.end;

@@ -32,7 +32,7 @@ pub mod error;
 mod handshake;
 pub mod hints;
 mod lenenc;
-mod lex;
+pub mod lex;
 mod link;
 mod options;
 mod packet;

@@ -4,7 +4,7 @@
 //! value written as a literal that cannot end early whatever it holds.
 
 use crate::error::{ServerError, TOO_MANY_PLACEHOLDERS, WRONG_ARGUMENTS};
-use crate::lex::{Lexer, Piece};
+use crate::lex::{Comments, Kind, tokens};
 use crate::value::Value;
 
 /// The number of placeholders in `sql`.
@@ -35,7 +35,7 @@ pub fn substitute(sql: &str, values: &[Value]) -> Result<String, ServerError> {
 
 /// Where the placeholders stand.
 fn places(sql: &str) -> impl Iterator<Item = usize> + '_ {
-    Lexer::new(sql).filter(|(piece, _)| *piece == Piece::Byte(b'?')).map(|(_, range)| range.start)
+    tokens(sql, Comments::Whole).filter(|(kind, _)| *kind == Kind::Symbol(b'?')).map(|(_, range)| range.start)
 }
 
 #[cfg(test)]

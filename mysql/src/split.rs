@@ -1,6 +1,6 @@
 //! Cuts a text into its statements at each `;` that is neither quoted nor in a comment, and a list of rows into chunks.
 
-use crate::lex::{Lexer, Piece};
+use crate::lex::{Comments, Kind, tokens};
 use std::ops::Range;
 
 /// Statements that one text may have.
@@ -11,17 +11,17 @@ pub const MAX_STATEMENTS: usize = 65_536;
 pub fn statements(sql: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let (mut start, mut content) = (0, false);
-    for (piece, range) in Lexer::new(sql) {
-        match piece {
-            Piece::Byte(b';') => {
+    for (kind, range) in tokens(sql, Comments::Whole) {
+        match kind {
+            Kind::Symbol(b';') => {
                 push(&mut found, content, &sql[start..range.start]);
                 (start, content) = (range.end, false);
                 if found.len() > MAX_STATEMENTS {
                     return found;
                 }
             }
-            Piece::Byte(_) | Piece::Opaque => content = true,
-            Piece::Nothing => {}
+            Kind::Blank | Kind::Comment => {}
+            _ => content = true,
         }
     }
     push(&mut found, content, &sql[start..]);
@@ -30,8 +30,9 @@ pub fn statements(sql: &str) -> Vec<&str> {
 
 /// The length of `sql` with each quoted string and each comment counted as one byte: an upper bound of its tokens.
 pub fn unquoted_len(sql: &str) -> usize {
-    let executable = |range: &Range<usize>| sql.as_bytes()[range.clone()].starts_with(b"/*!");
-    Lexer::new(sql).map(|(_, range)| if executable(&range) { range.len() } else { 1 }).sum()
+    tokens(sql, Comments::Whole)
+        .map(|(kind, range)| if matches!(kind, Kind::Word | Kind::Executable) { range.len() } else { 1 })
+        .sum()
 }
 
 /// Cuts `(...), ROW(...), ...` into chunks of whole rows. A chunk ends once it has `rows` rows or `bytes` bytes. `None`
@@ -39,23 +40,23 @@ pub fn unquoted_len(sql: &str) -> usize {
 pub fn row_chunks(list: &str, rows: usize, bytes: usize) -> Option<Vec<Range<usize>>> {
     let mut chunks = Vec::new();
     let (mut start, mut count, mut depth, mut after_row) = (0, 0, 0_usize, false);
-    for (piece, range) in Lexer::new(list) {
-        match piece {
-            Piece::Nothing => {}
-            Piece::Byte(b'(') if !after_row => depth += 1,
-            Piece::Byte(b')') => {
+    for (kind, range) in tokens(list, Comments::Whole) {
+        match kind {
+            Kind::Blank | Kind::Comment => {}
+            Kind::Symbol(b'(') if !after_row => depth += 1,
+            Kind::Symbol(b')') => {
                 depth = depth.checked_sub(1)?;
                 after_row = depth == 0;
             }
             _ if depth > 0 => {}
-            Piece::Byte(b',') if after_row => {
+            Kind::Symbol(b',') if after_row => {
                 (count, after_row) = (count + 1, false);
                 if count >= rows || range.start - start >= bytes {
                     chunks.push(start..range.start);
                     (start, count) = (range.end, 0);
                 }
             }
-            Piece::Byte(letter) if !after_row && b"ROWrow".contains(&letter) => {}
+            Kind::Word if !after_row && list[range.clone()].bytes().all(|letter| b"ROWrow".contains(&letter)) => {}
             _ => return None,
         }
     }

@@ -1,5 +1,6 @@
 //! Splits the SQL that servers print into words, quoted text and symbols. Pure.
 
+use coffer_mysql::lex::{self, Comments, Kind};
 use std::ops::Range;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,34 +39,10 @@ impl Token<'_> {
     }
 }
 
+/// Servers print clauses of a table inside comments, so those are split like other text.
 pub(super) fn tokens(sql: &str) -> Vec<Token<'_>> {
-    let is_word = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$' | 0x80..);
-    let (bytes, mut at, mut found) = (sql.as_bytes(), 0, Vec::new());
-    while let Some(&first) = bytes.get(at) {
-        let length = match first {
-            b'\'' | b'"' | b'`' => quoted_length(&bytes[at..]),
-            _ => bytes[at..].iter().take_while(|byte| is_word(**byte)).count().max(1),
-        };
-        if !first.is_ascii_whitespace() {
-            found.push(Token { text: &sql[at..at + length], span: at..at + length });
-        }
-        at += length;
-    }
-    found
-}
-
-/// An unclosed quote runs to the end.
-fn quoted_length(text: &[u8]) -> usize {
-    let (quote, mut at) = (text[0], 1);
-    while let Some(&byte) = text.get(at) {
-        if (byte == b'\\' && quote != b'`') || (byte == quote && text.get(at + 1) == Some(&quote)) {
-            at += 1;
-        } else if byte == quote {
-            return at + 1;
-        }
-        at += 1;
-    }
-    text.len()
+    let found = lex::tokens(sql, Comments::AsText).filter(|(kind, _)| *kind != Kind::Blank);
+    found.map(|(_, span)| Token { text: &sql[span.clone()], span }).collect()
 }
 
 #[cfg(test)]
