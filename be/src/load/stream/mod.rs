@@ -16,6 +16,7 @@ pub mod http;
 mod int96;
 pub mod intake;
 pub mod json;
+mod json_syntax;
 pub mod options;
 mod preamble;
 pub(super) mod read;

@@ -2,7 +2,7 @@
 //! that only tune how it runs are taken and ignored.
 
 use super::expression::{Clock, Expression};
-use super::json::path::Path;
+use super::json_syntax::path::Path;
 use super::words::{Words, where_clause};
 use coffer_stdx::{Error, Result};
 use coffer_table::{Predicate, zone};
