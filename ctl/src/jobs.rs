@@ -1,9 +1,9 @@
 //! `backup`, `restore` and `verify`: submit a job to a cluster, wait for it, and report the result as an exit code.
 
 use crate::cli::{BackupJobArgs, JobArgs, Output, RestoreJobArgs, VerifyJobArgs, VerifyMode};
+use crate::client::{self, job};
 use crate::screen;
 use crate::sql::{Row, Session, properties_clause};
-use crate::tour::job;
 use coffer_mysql::{quote, quote_identifier as name};
 use coffer_stdx::{Error, Result};
 use serde_json::Value;
@@ -32,7 +32,7 @@ pub(crate) async fn backup(args: &BackupJobArgs) -> Result<ExitCode> {
     );
     let mut session = connect(&args.job);
     submit(&mut session, &statement).await?;
-    let show = format!("SHOW BACKUP FROM {database} WHERE SnapshotName = {}", quote(&label));
+    let show = client::show_backup(&args.database, &label);
     let row = job::follow_aloud(&mut session, &show, "backup").await?.row;
     print(&args.job, &row, &["SnapshotName", "State", "Type", "NewBytes", "ReusedBytes", "Warnings"]);
     Ok(ExitCode::SUCCESS)

@@ -7,6 +7,7 @@
 mod bench;
 mod certs;
 mod cli;
+mod client;
 mod cluster;
 mod completion;
 mod doctor;

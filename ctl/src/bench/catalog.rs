@@ -4,11 +4,11 @@
 use super::load::{self, Commit, ms, percentile};
 use super::metrics::Figures;
 use crate::cli::{CatalogArgs, UpArgs};
+use crate::client::progress;
 use crate::cluster;
 use crate::cluster::state::{Home, Node, Role, State};
 use crate::interrupt;
 use crate::sql::{Login, Session};
-use crate::tour::progress;
 use crate::{http, screen};
 use coffer_stdx::{Error, Result};
 use rustix::process::Signal;

@@ -8,10 +8,10 @@ mod writer;
 use super::common::{self, Wanted};
 use super::{mebibytes, report, rows};
 use crate::cli::{CutoverArgs, Size, UpArgs};
+use crate::client::progress;
 use crate::cluster::state::{Role, State};
 use crate::sql::{Login, Session, properties_clause};
 use crate::tour::load::Loader;
-use crate::tour::progress;
 use crate::{cluster, interrupt};
 use coffer_ddl::properties::quoted;
 use coffer_stdx::error::Context;
@@ -44,7 +44,7 @@ pub(crate) async fn run(args: &CutoverArgs) -> Result<()> {
         timeout: common::UP_TIMEOUT_S,
     };
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
-    let folder = format!("bench-cutover-{}-{}", crate::tour::seconds_now(), std::process::id());
+    let folder = format!("bench-cutover-{}-{}", crate::client::seconds_now(), std::process::id());
     // Compaction stays on, or the writer would reach the limit of rowsets.
     let (source_home, source) = cluster::create(&up("source", args.port_base), false).await?;
     let measured = async {

@@ -6,8 +6,8 @@
 use super::common::{self, Wanted};
 use super::{mebibytes, report};
 use crate::cli::{ImportBenchArgs, UpArgs};
+use crate::client::progress;
 use crate::sql::{Login, Row, Session};
-use crate::tour::progress;
 use crate::{cluster, interrupt};
 use coffer_stdx::error::Context;
 use coffer_stdx::retry::Policy;

@@ -52,7 +52,7 @@ async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option
     // Compaction would change the files between the backups that these scenarios compare.
     let without_compaction = matches!(scenario, Scenario::OnePercent | Scenario::Unchanged);
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
-    let folder = format!("bench-incremental-{}-{}", crate::tour::seconds_now(), std::process::id());
+    let folder = format!("bench-incremental-{}-{}", crate::client::seconds_now(), std::process::id());
     let (home, state) = cluster::create(&up, without_compaction).await?;
     let measured = interrupt::unless(async {
         let mut stage = Stage::prepare(args, &home, &state, &*store, &folder).await?;

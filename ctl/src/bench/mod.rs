@@ -27,12 +27,13 @@ mod store;
 mod tablets;
 
 use crate::cli::{BenchArgs, BenchCommand, Output, UpArgs};
+use crate::client::{job, progress};
 use crate::cluster;
 use crate::cluster::state::{Home, Role, State};
 use crate::interrupt;
 use crate::screen;
 use crate::sql::{Login, Session};
-use crate::tour::{self, Place, job, progress};
+use crate::tour::{self, Place};
 use coffer_stdx::{Error, Result};
 use files::Files;
 use std::path::PathBuf;

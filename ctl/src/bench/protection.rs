@@ -12,7 +12,7 @@ use super::report;
 use super::restic::Restic;
 use super::store::peers::{self, Peer};
 use crate::cli::{ProtectionArgs, UpArgs};
-use crate::tour::progress;
+use crate::client::progress;
 use crate::{cluster, interrupt};
 use coffer_stdx::Result;
 use coffer_store::Store;
@@ -77,7 +77,7 @@ pub(crate) async fn run(args: &ProtectionArgs) -> Result<()> {
         timeout: common::UP_TIMEOUT_S,
     };
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
-    let folder = format!("bench-protection-{}-{}", crate::tour::seconds_now(), std::process::id());
+    let folder = format!("bench-protection-{}-{}", crate::client::seconds_now(), std::process::id());
     let (home, state) = cluster::create(&up, true).await?;
     let measured = interrupt::unless(async {
         let mut stage = Stage::load(args, &home, &state).await?;

@@ -4,12 +4,12 @@
 use super::load::run_all;
 use super::median;
 use crate::cli::{TabletsArgs, UpArgs};
+use crate::client::progress;
 use crate::cluster;
 use crate::cluster::state::{Home, Node, Role, State};
 use crate::interrupt;
 use crate::screen;
 use crate::sql::{Login, Session};
-use crate::tour::progress;
 use coffer_stdx::{Error, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};

@@ -2,9 +2,9 @@
 
 use super::checksum::Checksum;
 use super::plan::{Planned, Start};
+use crate::client::progress;
 use crate::cluster::process::Identity;
 use crate::screen;
-use crate::tour::progress;
 use coffer_stdx::{Error, Result};
 use indicatif::ProgressBar;
 use serde::Serialize;

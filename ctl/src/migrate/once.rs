@@ -9,9 +9,9 @@ use super::report::{self, Report, Verdict};
 use super::side::{Cluster, refusal, unless_gone};
 use super::{accounts, check, database, properties, snapshot};
 use crate::cli::{MigrateArgs, Output};
+use crate::client::{self, job, seconds_now};
 use crate::screen;
 use crate::sql::properties_clause;
-use crate::tour::{job, seconds_now};
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use std::path::{Path, PathBuf};
@@ -149,7 +149,7 @@ impl Run {
     async fn back_up(&mut self, state: &mut State) -> Result<()> {
         let (database, label) = (state.request.database.clone(), state.label.clone());
         let repository = state.request.repository.clone();
-        let show = format!("SHOW BACKUP FROM `{database}` WHERE SnapshotName = \"{label}\"");
+        let show = client::show_backup(&database, &label);
         let seen = self.source.seen(&show).await?;
         let snapshot = self.source.snapshot(&repository, &label).await?;
         let next = progress::next_of_backup(seen, snapshot.is_some());
@@ -275,5 +275,5 @@ impl Run {
 }
 
 fn show_restore(state: &State) -> String {
-    format!("SHOW RESTORE FROM `{}` WHERE LABEL = \"{}\"", state.request.database, state.label)
+    client::show_restore(&state.request.database, &state.label)
 }

@@ -1,8 +1,8 @@
 //! `repository list`: one row per snapshot, from the infos and the recorded results of VERIFY jobs.
 
 use super::outcome::{Outcome, Verdict, size};
+use crate::client::progress;
 use crate::screen;
-use crate::tour::progress;
 use coffer_repo::layout::timestamp_text;
 use coffer_repo::{Content, Listed, Repository, SnapshotStatus, SnapshotSummary, Stray};
 use coffer_stdx::Result;

@@ -3,7 +3,7 @@
 use super::outcome::{Outcome, Verdict, size};
 use super::snapshot;
 use crate::cli::{VerifyArgs, VerifyMode};
-use crate::tour::progress;
+use crate::client::progress;
 use coffer_repo::Repository;
 use coffer_repo::verify::{Depth, Finding, Observer, Report, Request, Scope, Selection};
 use coffer_stdx::{Error, Result};

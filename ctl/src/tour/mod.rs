@@ -3,19 +3,18 @@
 //! Nothing here is special: every step is a statement or an HTTP request that a user could send, and is printed. The
 //! tour can be repeated; each run takes a new label and starts from new tables.
 
-pub(crate) mod job;
 pub(crate) mod load;
-pub(crate) mod progress;
 pub(crate) mod tables;
 
 use crate::cli::TourArgs;
+use crate::client::job::Ended;
+use crate::client::{self, progress};
 use crate::cluster::state::{Home, Role};
 use crate::screen;
 use crate::sql::{Login, Row, Session, properties_clause};
 use coffer_stdx::{Error, Result};
-use job::Ended;
 use load::{Loader, Part};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 use tables::Table;
 
 const REPOSITORY: &str = "tour_repo";
@@ -73,7 +72,7 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
     let begun = Instant::now();
     let place = Place::new(args)?;
     let mut session = Session::new(place.login.clone());
-    let label = format!("tour_{}", seconds_now());
+    let label = format!("tour_{}", client::seconds_now());
 
     progress::chapter("tables");
     let alive = session.query("SHOW BACKENDS").await?.iter().filter(|row| row.get("Alive") == "true").count();
@@ -186,9 +185,8 @@ async fn backup(session: &mut Session, place: &Place, label: &str, kind: &str) -
     let tables = Table::ALL.map(Table::name).join(", ");
     let statement =
         format!("BACKUP SNAPSHOT {database}.{label} TO {REPOSITORY} ON ({tables}) PROPERTIES (\"type\" = \"{kind}\")");
-    say_and_run(session, &statement).await?;
-    let show = format!("SHOW BACKUP FROM {database} WHERE SnapshotName = \"{label}\"");
-    show_job(&job::follow(session, &show, "backup").await?, &["SnapshotName", "State", "Rows"]);
+    screen::line(&format!("{statement};"));
+    show_job(&client::backup_and_wait(session, &statement, database, label).await?, &["SnapshotName", "State", "Rows"]);
     let show = format!("SHOW SNAPSHOT ON {REPOSITORY} WHERE SNAPSHOT = \"{label}\"");
     let rows = session.query(&show).await?;
     let row = rows.first().ok_or_else(|| Error::not_found(format!("{show}: no snapshot")))?;
@@ -215,9 +213,12 @@ pub(crate) async fn ensure_repository<'a>(session: &mut Session, place: &Place, 
 
 async fn restore(session: &mut Session, place: &Place, label: &str) -> Result<()> {
     let database = &place.database;
-    say_and_run(session, &format!("RESTORE SNAPSHOT {database}.{label} FROM {REPOSITORY}")).await?;
-    let show = format!("SHOW RESTORE FROM {database} WHERE LABEL = \"{label}\"");
-    show_job(&job::follow(session, &show, "restore").await?, &["State", "DownloadedBytes", "PeerCopiedBytes"]);
+    let statement = format!("RESTORE SNAPSHOT {database}.{label} FROM {REPOSITORY}");
+    screen::line(&format!("{statement};"));
+    show_job(
+        &client::restore_and_wait(session, &statement, database, label).await?,
+        &["State", "DownloadedBytes", "PeerCopiedBytes"],
+    );
     Ok(())
 }
 
@@ -275,10 +276,6 @@ fn conclude(before: &[Fingerprint], after: &[Fingerprint], loaded: u64, begun: I
 pub(crate) async fn say_and_run(session: &mut Session, statement: &str) -> Result<()> {
     screen::line(&format!("{statement};"));
     session.query(statement).await.map(|_| ())
-}
-
-pub(crate) fn seconds_now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 #[cfg(test)]

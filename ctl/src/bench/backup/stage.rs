@@ -7,6 +7,7 @@ use crate::bench::cpu::Cpu;
 use crate::bench::forget_peaks;
 use crate::bench::store::peers::{Peer, Way};
 use crate::cli::BackupBenchArgs;
+use crate::client;
 use crate::cluster::state::{Home, Role, State};
 use crate::screen;
 use crate::sql::Session;
@@ -69,14 +70,14 @@ impl Stage<'_> {
     /// Back a table up under this label; from the statement to the end of the job.
     pub(super) async fn backup(&mut self, label: &str, table: &str, tree: &Tree) -> Result<Duration> {
         let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
-        let show = format!("SHOW BACKUP FROM {DATABASE} WHERE SnapshotName = \"{label}\"");
+        let show = client::show_backup(DATABASE, label);
         self.transfer(&format!("BACKUP {label}"), &statement, &show, tree).await
     }
 
     /// The time until every file is linked; the job is cancelled then.
     pub(super) async fn snapshot(&mut self, label: &str, table: &str) -> Result<Duration> {
         let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
-        let show = format!("SHOW BACKUP FROM {DATABASE} WHERE SnapshotName = \"{label}\"");
+        let show = client::show_backup(DATABASE, label);
         let linked = ["UPLOAD_SNAPSHOT", "UPLOADING", "SAVE_META", "UPLOAD_INFO", "FINISHED"];
         settle().await?;
         let took = self.job(&statement, &show, &linked).await?;
@@ -95,7 +96,7 @@ impl Stage<'_> {
              PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\", \
              \"force_download\" = \"true\")"
         );
-        let show = format!("SHOW RESTORE FROM {DATABASE} WHERE LABEL = \"{label}\"");
+        let show = client::show_restore(DATABASE, label);
         self.transfer(&format!("RESTORE {label}"), &statement, &show, tree).await
     }
 

@@ -6,7 +6,7 @@ use super::stage::{BASELINE, CHAIN, Stage, TABLE};
 use crate::bench::common::Wanted;
 use crate::bench::report;
 use crate::bench::restic::{RESTIC, Restic};
-use crate::tour::progress;
+use crate::client::progress;
 use coffer_stdx::Result;
 
 const FULL_LABEL: &str = "full_final";

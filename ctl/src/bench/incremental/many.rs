@@ -9,7 +9,7 @@ use crate::bench::common::Wanted;
 use crate::bench::report;
 use crate::bench::rows::ROWS_PER_TABLET;
 use crate::bench::{forget_peaks, median};
-use crate::tour::progress;
+use crate::client::progress;
 use coffer_stdx::{Error, Result};
 use std::time::{Duration, Instant};
 

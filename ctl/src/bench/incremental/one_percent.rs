@@ -6,7 +6,7 @@ use super::stage::{BASELINE, CHAIN, Stage};
 use crate::bench::common::{Wanted, settle};
 use crate::bench::report;
 use crate::bench::restic::{RESTIC, Restic};
-use crate::tour::progress;
+use crate::client::progress;
 use coffer_stdx::Result;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::bench::common::Wanted;
 use crate::bench::forget_peaks;
 use crate::bench::report;
 use crate::bench::restic::{RESTIC, Restic};
-use crate::tour::progress;
+use crate::client::progress;
 use coffer_stdx::{Error, Result};
 use std::time::{Duration, Instant};
 

@@ -3,6 +3,7 @@
 use crate::bench::report::Peaks;
 use crate::bench::{common, forget_peaks};
 use crate::cli::IncrementalArgs;
+use crate::client;
 use crate::cluster::state::{Home, Role, State};
 use crate::sql::{Login, Row, Session, properties_clause};
 use crate::tour::load::Loader;
@@ -79,7 +80,7 @@ impl<'a> Stage<'a> {
         let statement = format!(
             "BACKUP SNAPSHOT {DATABASE}.{label} TO {repository} ON ({TABLE}) PROPERTIES (\"type\" = \"{kind}\")"
         );
-        let show = format!("SHOW BACKUP FROM {DATABASE} WHERE SnapshotName = \"{label}\"");
+        let show = client::show_backup(DATABASE, label);
         self.job(&statement, &show, &format!("BACKUP {label}")).await
     }
 

@@ -11,7 +11,7 @@ use crate::bench::files::Files;
 use crate::bench::report;
 use crate::bench::restic::{RESTIC, Restic};
 use crate::bench::rows::ROWS_PER_TABLET;
-use crate::tour::progress;
+use crate::client::progress;
 use coffer_stdx::Result;
 use coffer_stdx::error::Context;
 use std::fs::{File, FileTimes};

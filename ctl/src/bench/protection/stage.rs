@@ -5,10 +5,10 @@ use crate::bench::report::{self, Peaks};
 use crate::bench::rows::{self, Rows};
 use crate::bench::{common, forget_peaks};
 use crate::cli::ProtectionArgs;
+use crate::client::{self, progress};
 use crate::cluster::state::{Home, Role, State};
 use crate::sql::{Login, Row, Session, properties_clause};
 use crate::tour::load::Loader;
-use crate::tour::progress;
 use coffer_ddl::properties::quoted;
 use coffer_stdx::{Error, Result};
 use indicatif::ProgressBar;
@@ -80,7 +80,7 @@ impl<'a> Stage<'a> {
         let statement = format!(
             "BACKUP SNAPSHOT bench.{repository} TO {repository} ON (measured) PROPERTIES (\"type\" = \"full\")"
         );
-        let show = format!("SHOW BACKUP FROM bench WHERE SnapshotName = \"{repository}\"");
+        let show = client::show_backup("bench", repository);
         Ok(self.job(&statement, &show).await?.0)
     }
 

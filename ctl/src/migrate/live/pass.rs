@@ -3,6 +3,7 @@
 use super::labels;
 use super::link::{Link, alter, random_id, went_back};
 use super::marks::{self, Change, LABELS, MIGRATION, Obstacle, POSITION, SOURCE};
+use crate::client::{self, job};
 use crate::migrate::accounts;
 use crate::migrate::database::{self, Properties, STANDBY_OWNER, STANDBY_SNAPSHOT, get};
 use crate::migrate::plan::{Request, size};
@@ -10,7 +11,6 @@ use crate::migrate::progress::Moved;
 use crate::migrate::side::Cluster;
 use crate::screen;
 use crate::sql::Row;
-use crate::tour::job;
 use coffer_stdx::{Error, Result};
 use serde::Serialize;
 use std::time::{Duration, Instant};
@@ -132,7 +132,7 @@ impl Link {
         let backup =
             format!("BACKUP SNAPSHOT `{name}`.`{label}` TO `{repository}` PROPERTIES (\"type\" = \"incremental\")");
         self.source.query(&backup).await?;
-        let show = format!("SHOW BACKUP FROM `{name}` WHERE SnapshotName = \"{label}\"");
+        let show = client::show_backup(name, label);
         Ok(job::follow(&mut self.source.session, &show, "backup").await?.row)
     }
 
@@ -151,7 +151,7 @@ impl Link {
         let restore =
             format!("RESTORE SNAPSHOT `{name}`.`{label}` FROM `{repository}`{}", database::clause(&properties));
         self.target.query(&restore).await?;
-        let show = format!("SHOW RESTORE FROM `{name}` WHERE LABEL = \"{label}\"");
+        let show = client::show_restore(name, label);
         Ok(job::follow(&mut self.target.session, &show, "restore").await?.row)
     }
 }

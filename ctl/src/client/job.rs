@@ -1,8 +1,8 @@
 //! Following a job through its SHOW row until it ends.
 
+use crate::client::progress;
 use crate::screen;
 use crate::sql::{Row, Session};
-use crate::tour::progress;
 use coffer_stdx::{Error, Result};
 use indicatif::ProgressBar;
 use std::io::IsTerminal;

@@ -1,0 +1,46 @@
+//! Submits backups and restores to a cluster and waits for them.
+
+pub(crate) mod job;
+pub(crate) mod progress;
+
+use crate::sql::Session;
+use coffer_mysql::{quote, quote_identifier};
+use coffer_stdx::Result;
+use job::Ended;
+
+/// The statement that shows the backup jobs with this label.
+pub(crate) fn show_backup(database: &str, label: &str) -> String {
+    format!("SHOW BACKUP FROM {} WHERE SnapshotName = {}", quote_identifier(database), quote(label))
+}
+
+/// The statement that shows the restore jobs with this label.
+pub(crate) fn show_restore(database: &str, label: &str) -> String {
+    format!("SHOW RESTORE FROM {} WHERE LABEL = {}", quote_identifier(database), quote(label))
+}
+
+/// Runs a BACKUP statement and waits until its job has finished.
+pub(crate) async fn backup_and_wait(
+    session: &mut Session,
+    statement: &str,
+    database: &str,
+    label: &str,
+) -> Result<Ended> {
+    session.query(statement).await?;
+    job::follow(session, &show_backup(database, label), "backup").await
+}
+
+/// Runs a RESTORE statement and waits until its job has finished.
+pub(crate) async fn restore_and_wait(
+    session: &mut Session,
+    statement: &str,
+    database: &str,
+    label: &str,
+) -> Result<Ended> {
+    session.query(statement).await?;
+    job::follow(session, &show_restore(database, label), "restore").await
+}
+
+/// Seconds since the Unix epoch, for unique labels.
+pub(crate) fn seconds_now() -> u64 {
+    coffer_stdx::time::now_ms() / 1000
+}
