@@ -1,7 +1,9 @@
 //! Small catalogs for the tests of BACKUP and RESTORE.
 
+use crate::catalog::cluster::{Access, Repository};
 use crate::catalog::database::Database;
 use crate::catalog::table::{Partition, Table, Tablet};
+use coffer_proto::ids::RepositoryId;
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId, TabletId};
 use coffer_table::{Bound, Column, ColumnType, KeyRange, Scalar, Schema};
 use std::collections::BTreeMap;
@@ -59,4 +61,19 @@ pub fn table(name: &str, partitions: &[&str]) -> Table {
 pub fn database(tables: Vec<Table>) -> Database {
     let tables = tables.into_iter().map(|table| (table.id, table)).collect();
     Database { tables, ..Database::new(DbId(1), "d") }
+}
+
+/// A writable repository named `r`.
+pub fn repository(access: Access, location: &str, pairs: &[(&str, &str)]) -> Repository {
+    Repository {
+        id: RepositoryId(7),
+        name: "r".to_owned(),
+        remote_name: "r".to_owned(),
+        read_only: false,
+        access,
+        location: location.to_owned(),
+        properties: pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
+        created_ms: 0,
+        limits: None,
+    }
 }

@@ -6,6 +6,7 @@ pub mod account;
 pub mod apply;
 pub mod catalog;
 pub mod command;
+mod compat;
 pub mod decommission;
 pub mod definition;
 pub mod error;
@@ -19,6 +20,4 @@ pub mod requests;
 pub mod state;
 mod target_encoding;
 
-pub use decommission as drain;
-pub use feature_version as rules;
-pub use lookup as view;
+pub use compat::*;

@@ -15,6 +15,7 @@
 
 mod catalog;
 mod column_types;
+mod compat;
 pub mod convert;
 pub mod encode;
 mod engine;
@@ -42,10 +43,7 @@ mod views;
 mod worker;
 mod zone;
 
-pub use coffer_fe_sql::view_text::{
-    in_database as view_in_database, is_same as is_same_view, named as named_by_view, new_texts as new_view_texts,
-    reads as view_reads,
-};
+pub use compat::*;
 pub use engine::Engine;
 pub use rewrite::macros::filled;
 pub use rewrite::struct_fields::name_struct_fields;

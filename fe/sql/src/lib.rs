@@ -17,6 +17,7 @@ mod backup;
 mod broker_load;
 mod cluster;
 mod collections;
+mod compat;
 mod create_table;
 mod cursor;
 mod database;
@@ -43,8 +44,7 @@ mod verify;
 mod view;
 pub mod view_text;
 
-/// Another path to the types of [`ast`], kept for compatibility.
-pub use ast as define_ast;
+pub use compat::*;
 
 use ast::{Statement, TableStatement};
 use coffer_fe_meta::error::{Error, Result, number, syntax};

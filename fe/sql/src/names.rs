@@ -93,6 +93,16 @@ fn is_common(name: &str) -> bool {
     is_word(name) && name.chars().count() <= 64
 }
 
+const RESERVED_DATABASES: [&str; 3] = ["information_schema", "mysql", "__internal_schema"];
+
+/// CREATE DATABASE of a name that the system has taken.
+pub fn check_not_reserved(name: &str) -> Result<()> {
+    if RESERVED_DATABASES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
+        return Err(coffer_fe_meta::error::database_exists(name));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -137,7 +137,7 @@ pub(super) fn truncate(
             known.partitions.insert(id, made);
         }
     }
-    super::columns::forget_deletes(state, db, table)?;
+    forget_deletes(state, db, table)?;
     Ok(Outcome::Done)
 }
 
@@ -261,6 +261,16 @@ pub(super) fn known_table(state: &State, db: DbId, table: TableId) -> Result<&Ta
 
 pub(super) fn known_table_mut(state: &mut State, db: DbId, table: TableId) -> Result<&mut Table> {
     known_database_mut(state, db)?.tables.get_mut(&table).ok_or_else(|| error::unknown_table(&table.to_string()))
+}
+
+/// After TRUNCATE: a table without rows, in the recycle bin either, stores no DELETE, so its key columns may be renamed again.
+fn forget_deletes(state: &mut State, db: DbId, table: TableId) -> Result<()> {
+    let is_empty = known_table(state, db, table)?.partitions.values().all(|one| one.committed_version == FIRST_VERSION);
+    let in_bin = state.bin.values().any(|entry| entry.what.place().1 == Some(table));
+    if state.rules >= feature_version::RECOVERY && is_empty && !in_bin {
+        known_table_mut(state, db, table)?.had_deletes = false;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

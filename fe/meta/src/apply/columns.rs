@@ -3,7 +3,7 @@
 use super::catalog::{free_of_restore, known_database, known_table, known_table_mut, set_properties};
 use super::partition::take_name;
 use super::recycle_bin;
-use crate::catalog::table::{FIRST_VERSION, Table};
+use crate::catalog::table::Table;
 use crate::command::Outcome;
 use crate::definition::TableChange;
 use crate::error::{Error, Result};
@@ -47,16 +47,6 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
         comment.clone_into(&mut known.comment);
     }
     Ok(Outcome::Done)
-}
-
-/// After TRUNCATE: a table without rows, in the recycle bin either, stores no DELETE, so its key columns may be renamed again.
-pub(super) fn forget_deletes(state: &mut State, db: DbId, table: TableId) -> Result<()> {
-    let is_empty = known_table(state, db, table)?.partitions.values().all(|one| one.committed_version == FIRST_VERSION);
-    let in_bin = state.bin.values().any(|entry| entry.what.place().1 == Some(table));
-    if state.rules >= feature_version::RECOVERY && is_empty && !in_bin {
-        known_table_mut(state, db, table)?.had_deletes = false;
-    }
-    Ok(())
 }
 
 /// A merge of rowsets leaves out columns that are gone; a backup that has them still needs them.

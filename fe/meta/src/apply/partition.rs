@@ -143,7 +143,7 @@ pub(super) fn rename(
     Ok(Outcome::Done)
 }
 
-/// What tablets have too few of is copied by the leader, see `replica::drain`.
+/// What tablets have too few of is copied by the leader, see `replica::decommission`.
 pub(super) fn set_replicas(
     state: &mut State,
     (db, table): (DbId, TableId),

@@ -2,10 +2,9 @@
 
 use super::job::create_backup;
 use crate::catalog::job::BackupState;
+use crate::catalog::job::ScheduledRun;
 use crate::catalog::ledger::Ledger;
-use crate::catalog::schedule::{
-    Failure, GLOBAL, Schedule, ScheduleSpec, ScheduledRun, Success, TIME_ZONE, Target, Timing,
-};
+use crate::catalog::schedule::{Failure, GLOBAL, Schedule, ScheduleSpec, Success, TIME_ZONE, Target, Timing};
 use crate::catalog::verify::Rotation;
 use crate::command::{Counts, LedgerChange, NewBackup, Outcome, ScheduleChange};
 use crate::error::{self, Error, Result};

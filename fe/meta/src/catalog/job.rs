@@ -3,7 +3,6 @@
 //! A record never holds file lists: those are in the manifests of the repository. Each state is a Raft entry of its own,
 //! so that operators see the states they know in order, and a new leader re-issues the actions of the current one.
 
-use crate::catalog::schedule::ScheduledRun;
 use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use crate::catalog::view::View;
 use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId, TableId, TabletId};
@@ -555,6 +554,17 @@ impl RestoreState {
     pub fn is_over(&self) -> bool {
         matches!(self, RestoreState::Finished | RestoreState::Cancelled)
     }
+}
+
+/// Links a job and its snapshot to a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduledRun {
+    /// The schedule's id.
+    pub id: String,
+    /// The schedule's name.
+    pub name: String,
+    /// Increases with each job of the schedule, even when the clock goes back.
+    pub sequence: u64,
 }
 
 #[cfg(test)]

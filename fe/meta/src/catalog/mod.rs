@@ -18,4 +18,4 @@ pub mod transaction;
 pub mod verify;
 pub mod view;
 
-pub use recycle_bin as bin;
+pub use crate::compat::in_catalog::*;

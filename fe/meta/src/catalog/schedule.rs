@@ -1,5 +1,7 @@
 //! Backup schedules: their definitions and the progress of their runs. Times are milliseconds since the epoch.
 
+pub use crate::compat::in_schedule::*;
+
 use crate::catalog::verify::Rotation;
 use crate::limits;
 use coffer_proto::ids::{JobId, RepositoryId};
@@ -164,15 +166,4 @@ impl Failure {
     pub(crate) fn new(message: &str, at_ms: u64) -> Failure {
         Failure { at_ms, message: message.chars().take(limits::MAX_SCHEDULE_ERROR_CHARS).collect() }
     }
-}
-
-/// Links a job and its snapshot to a schedule.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScheduledRun {
-    /// The schedule's id.
-    pub id: String,
-    /// The schedule's name.
-    pub name: String,
-    /// Increases with each job of the schedule, even when the clock goes back.
-    pub sequence: u64,
 }

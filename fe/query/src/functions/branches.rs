@@ -2,7 +2,7 @@
 //! elements of an array. Pure.
 
 use super::casts::{Target, cast_to, fraction, kind, resolve};
-use super::compare::align;
+use super::compare::{align, project};
 use crate::convert::{DATETIME, has_date};
 use crate::encode::declared_fraction;
 use datafusion::arrow::datatypes::DataType;
@@ -10,8 +10,8 @@ use datafusion::common::{DFSchema, Result, ScalarValue, internal_err, plan_dataf
 use datafusion::functions::core;
 use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use datafusion::logical_expr::{
-    Case, ColumnarValue, Expr, LogicalPlan, Projection, RecursiveQuery, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl,
-    Signature, Union, Volatility, lit, when,
+    Case, ColumnarValue, Expr, LogicalPlan, RecursiveQuery, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+    Union, Volatility, lit, when,
 };
 use std::mem::take;
 use std::sync::Arc;
@@ -118,20 +118,6 @@ fn conform(column: Expr, target: &DataType, digits: Option<u8>, schema: &DFSchem
     } else {
         cast_to(column, target, schema)
     }
-}
-
-/// A plan with each column converted, under the same names.
-pub(crate) fn project(plan: LogicalPlan, convert: impl Fn(usize, Expr) -> Expr) -> Result<LogicalPlan> {
-    let columns = plan.schema().columns().into_iter().enumerate();
-    let columns = columns.map(|(at, column)| match convert(at, Expr::Column(column.clone())) {
-        same @ Expr::Column(_) => same,
-        converted => converted.alias_qualified(column.relation, column.name),
-    });
-    let columns: Vec<Expr> = columns.collect();
-    if columns.iter().all(|column| matches!(column, Expr::Column(_))) {
-        return Ok(plan);
-    }
-    Projection::try_new(columns, Arc::new(plan)).map(LogicalPlan::Projection)
 }
 
 /// Stands in for a function that returns one of its arguments, until their types are final.

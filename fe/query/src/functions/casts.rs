@@ -4,6 +4,7 @@
 
 use super::clocks::times_of_day;
 use super::integers;
+use super::scalar::Parameter;
 use super::times::shaped;
 use crate::column_types::{self, nested_type};
 use crate::convert::{self, DATETIME, EXACT_SCALE, MAX_FRACTION, has_date, number_type};
@@ -297,5 +298,18 @@ impl ScalarUDFImpl for Conversion {
             Target::Date => cast_array(&convert::to_datetime(values, MAX_FRACTION)?, &DataType::Date32)?,
         };
         shaped(&args.args, converted)
+    }
+}
+
+impl Parameter {
+    /// The implicit conversion of an argument.
+    pub(crate) fn target(self) -> Option<Target> {
+        match self {
+            Parameter::Text => Some(Target::Text(None)),
+            Parameter::Bytes | Parameter::TextOrBytes => Some(Target::TextOrBytes),
+            Parameter::Integer => Some(Target::Bits),
+            Parameter::Double => Some(Target::Number(0)),
+            Parameter::Any => None,
+        }
     }
 }

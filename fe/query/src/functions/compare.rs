@@ -2,7 +2,6 @@
 //! nothing, so that the condition can be pushed down. Datetimes are compared in microseconds (DataFusion's nanoseconds end
 //! in 2262), and a DOUBLE with a decimal as DOUBLE. Pure.
 
-use super::branches::project;
 use super::casts::{Target, cast_to, kind, resolve};
 use super::clocks::{SPAN, span};
 use crate::convert::{DATETIME, MAX_FRACTION, datetime_of_number, datetime_of_text, has_date, leading_number};
@@ -12,7 +11,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{Column, DFSchema, Result, ScalarValue, plan_err};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
-use datafusion::logical_expr::{Expr, Subquery, lit, when};
+use datafusion::logical_expr::{Expr, LogicalPlan, Projection, Subquery, lit, when};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use std::collections::HashMap;
 use std::mem::take;
@@ -184,4 +183,18 @@ fn number(text: &str) -> ScalarValue {
         }
         _ => leading_number(text).into(),
     }
+}
+
+/// A plan with each column converted, under the same names.
+pub(crate) fn project(plan: LogicalPlan, convert: impl Fn(usize, Expr) -> Expr) -> Result<LogicalPlan> {
+    let columns = plan.schema().columns().into_iter().enumerate();
+    let columns = columns.map(|(at, column)| match convert(at, Expr::Column(column.clone())) {
+        same @ Expr::Column(_) => same,
+        converted => converted.alias_qualified(column.relation, column.name),
+    });
+    let columns: Vec<Expr> = columns.collect();
+    if columns.iter().all(|column| matches!(column, Expr::Column(_))) {
+        return Ok(plan);
+    }
+    Projection::try_new(columns, Arc::new(plan)).map(LogicalPlan::Projection)
 }

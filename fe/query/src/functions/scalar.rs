@@ -1,7 +1,6 @@
 //! Scalar functions defined by a table row: a name, parameter types and a kernel. Arguments are converted to the parameter
 //! types by MySQL's rules before the kernel sees them. Pure.
 
-use super::casts::Target;
 use super::times::shaped;
 use datafusion::arrow::array::ArrayRef;
 use datafusion::arrow::datatypes::DataType;
@@ -28,17 +27,6 @@ pub(crate) enum Parameter {
 }
 
 impl Parameter {
-    /// The implicit conversion of an argument.
-    pub(crate) fn target(self) -> Option<Target> {
-        match self {
-            Parameter::Text => Some(Target::Text(None)),
-            Parameter::Bytes | Parameter::TextOrBytes => Some(Target::TextOrBytes),
-            Parameter::Integer => Some(Target::Bits),
-            Parameter::Double => Some(Target::Number(0)),
-            Parameter::Any => None,
-        }
-    }
-
     fn data_type(self, given: &DataType) -> DataType {
         match self {
             Parameter::Bytes => DataType::Binary,

@@ -6,7 +6,7 @@
 use crate::convert::{DATETIME, MAX_FRACTION};
 use crate::functions::branches::{self, Choice, with_fraction};
 use crate::functions::casts::{self, Conversion, array_as_text, cast_to, fraction, kind};
-use crate::functions::compare::{align, align_with_subquery};
+use crate::functions::compare::{align, align_with_subquery, project};
 use crate::functions::{date_parts, integers, nested};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
@@ -204,7 +204,7 @@ fn aggregates(mut node: LogicalPlan) -> Result<LogicalPlan> {
     };
     let finishes: Vec<Finish> = calls.iter_mut().map(|call| prepare(call, input)).collect();
     let first = declared.fields().len() - finishes.len();
-    branches::project(node.recompute_schema()?, |at, column| match at.checked_sub(first).map(|call| &finishes[call]) {
+    project(node.recompute_schema()?, |at, column| match at.checked_sub(first).map(|call| &finishes[call]) {
         Some(Finish::Narrow) => {
             integers::resized(column, declared.field(at).data_type().clone(), declared.field(at).name())
         }

@@ -1,0 +1,4 @@
+//! Deprecated paths of earlier releases.
+
+#[deprecated(note = "use `ast`")]
+pub use crate::ast as define_ast;
