@@ -28,9 +28,9 @@ mod summary;
 pub mod verify;
 mod write;
 
-pub use format::{checksum, info, layout, manifest, manifest_reader, meta, pack};
+pub use format::{checksum, info, layout, manifest, manifest_reader, meta, pack, plan};
 pub use read::{places, snapshots};
-pub use write::{body, plan, reuse};
+pub use write::{body, reuse};
 
 pub use crypto::{Credential, KeyObject, MasterKey};
 pub use delete::prune::{PruneItem, PruneReport};

@@ -43,7 +43,7 @@ impl RepositoryInfo {
             id: uuid::Uuid::new_v4().to_string(),
             name: name.to_owned(),
             created_ms,
-            pack_target_bytes: crate::write::plan::DEFAULT_TARGET_BYTES,
+            pack_target_bytes: crate::format::plan::DEFAULT_TARGET_BYTES,
             encryption: NOT_ENCRYPTED.to_owned(),
             check: Checksum::of(b""),
         }

@@ -7,4 +7,5 @@ pub mod manifest;
 pub mod manifest_reader;
 pub mod meta;
 pub mod pack;
+pub mod plan;
 pub(crate) mod stray;

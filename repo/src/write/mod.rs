@@ -4,7 +4,6 @@ pub(crate) mod base;
 pub mod body;
 pub(crate) mod commit;
 pub(crate) mod global;
-pub mod plan;
 pub(crate) mod references;
 pub mod reuse;
 pub(crate) mod writer;
