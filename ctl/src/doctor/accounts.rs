@@ -22,7 +22,12 @@ pub(super) fn judge(grants: &[Row], config: &[Row]) -> Vec<Finding> {
             ("No", true) => Finding::ok("accounts", name, "no password, but the frontend listens on loopback only"),
             ("No", false) => {
                 let advice = format!("SET PASSWORD FOR {name} = PASSWORD('...')");
-                Finding::warning("accounts", name, "no password: whoever reaches a frontend can log in", &advice)
+                Finding::warning(
+                    "accounts",
+                    name,
+                    "has no password, so anyone who can reach a frontend can log in",
+                    &advice,
+                )
             }
             _ => Finding::ok("accounts", name, "has a password"),
         }

@@ -48,8 +48,8 @@ pub(crate) fn judge(shown: &Shown, own_version: &str) -> Vec<Finding> {
     findings.extend(shown.backends.iter().flat_map(backend));
     let alive = shown.backends.iter().filter(|row| is_true(row.get("Alive"))).count();
     if shown.backends.is_empty() {
-        let advice = "ALTER SYSTEM ADD BACKEND \"host:9050\" for each";
-        findings.push(Finding::problem("nodes", "backends", "there are none", advice));
+        let advice = "add each backend with ALTER SYSTEM ADD BACKEND \"host:9050\"";
+        findings.push(Finding::problem("nodes", "backends", "none are registered", advice));
     }
     findings.extend(shown.brokers.iter().map(broker));
     findings.extend(shown.brokers.iter().filter_map(clock));
@@ -70,33 +70,41 @@ fn at(row: &Row, port: &str) -> String {
 fn frontends(rows: &[Row]) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !rows.iter().any(|row| is_true(row.get("IsMaster")) && is_true(row.get("Alive"))) {
-        let advice = "a majority of the frontends has to run and reach each other on the gRPC port; see the journals";
-        findings.push(Finding::problem("nodes", "frontends", "none leads: nothing can be changed", advice));
+        let advice = "start a majority of the frontends, and check their journals and that they reach each other's \
+                      gRPC port";
+        findings.push(Finding::problem("nodes", "frontends", "there is no leader, so no change is possible", advice));
     }
     for row in rows {
         // One that does not answer has not told its other ports.
         let port = if is_true(row.get("Alive")) { "QueryPort" } else { "EditLogPort" };
         let about = format!("frontend {}", at(row, port));
-        let role = if is_true(row.get("IsMaster")) { "leads" } else { "alive" };
+        let role = if is_true(row.get("IsMaster")) { "leader" } else { "alive" };
         findings.push(match is_true(row.get("Alive")) {
             true if row.get("ErrMsg").is_empty() => Finding::ok("nodes", &about, role),
             true => {
-                let advice = "do it before this frontend leads: section 2 of the guide";
+                let advice = "fix this before the frontend becomes the leader; see section 2 of the guide";
                 Finding::problem("nodes", &about, row.get("ErrMsg"), advice)
             }
             false => {
-                let found = format!("does not answer the others: {}", row.get("ErrMsg"));
-                Finding::problem("nodes", &about, found, "systemctl status coffer-fe there; start it, or remove it")
+                let found = format!("unreachable from the other frontends: {}", row.get("ErrMsg"));
+                Finding::problem(
+                    "nodes",
+                    &about,
+                    found,
+                    "run systemctl status coffer-fe on its host, then start the frontend or remove it from the cluster",
+                )
             }
         });
     }
     let voters = rows.iter().filter(|row| row.get("Role") != "OBSERVER").count();
     if voters > 0 && voters < 3 {
-        let advice = "three on three machines survive the loss of one; until then keep a copy of `coffer-fe export`";
-        findings.push(Finding::warning("nodes", "frontends", format!("{voters} that vote"), advice));
+        let advice = "run three frontends on separate machines to survive the loss of one; until then, save the \
+                      metadata with `coffer-fe export`";
+        findings.push(Finding::warning("nodes", "frontends", format!("voting members: {voters}"), advice));
     } else if voters > 0 && voters % 2 == 0 {
-        let advice = "an even number survives no more losses than one less: add one or make one an observer";
-        findings.push(Finding::warning("nodes", "frontends", format!("{voters} that vote"), advice));
+        let advice = "use an odd number, since the extra voter adds no fault tolerance: add a frontend or make one \
+                      an observer";
+        findings.push(Finding::warning("nodes", "frontends", format!("voting members: {voters}"), advice));
     }
     findings
 }
@@ -104,22 +112,24 @@ fn frontends(rows: &[Row]) -> Vec<Finding> {
 fn backend(row: &Row) -> Vec<Finding> {
     let about = format!("backend {}", at(row, "HeartbeatPort"));
     if !is_true(row.get("Alive")) {
-        let found = format!("dead, {} replicas lie on it: {}", row.get("TabletNum"), row.get("ErrMsg"));
-        let advice = "systemctl status coffer-be there; when it is lost for good: ALTER SYSTEM DROPP BACKEND";
+        let found = format!("down, with {} replicas: {}", row.get("TabletNum"), row.get("ErrMsg"));
+        let advice = "run systemctl status coffer-be on its host; if it is permanently lost, run ALTER SYSTEM DROPP \
+                      BACKEND";
         return vec![Finding::problem("nodes", &about, found, advice)];
     }
     let mut findings = vec![Finding::ok("nodes", &about, format!("alive, {} replicas", row.get("TabletNum")))];
     if row.get("ErrMsg").contains("data directory") {
-        let advice = "its replicas are copied from others; mend or replace the disk, or take it out of data_dirs";
+        let advice = "repair or replace the disk, or remove it from data_dirs; its replicas are rebuilt from other \
+                      backends";
         findings.push(Finding::problem("disks", &about, row.get("ErrMsg"), advice));
     }
     let used = row.get("MaxDiskUsedPct").trim_end_matches([' ', '%']).parse::<f64>().unwrap_or(0.0);
-    let found = format!("fullest disk {used:.0} %, {} free", row.get("AvailCapacity"));
+    let found = format!("the fullest disk is {used:.0} % full; {} free", row.get("AvailCapacity"));
     findings.push(match used {
         used if used >= FULL_PROBLEM => {
-            Finding::problem("disks", &about, found, "add data_dirs or backends, or drop what nobody needs; soon")
+            Finding::problem("disks", &about, found, "add data_dirs or backends soon, or drop unneeded data")
         }
-        used if used >= FULL_WARNING => Finding::warning("disks", &about, found, "plan for more space"),
+        used if used >= FULL_WARNING => Finding::warning("disks", &about, found, "plan to add disk space"),
         _ => Finding::ok("disks", &about, found),
     });
     findings
@@ -128,14 +138,15 @@ fn backend(row: &Row) -> Vec<Finding> {
 fn broker(row: &Row) -> Finding {
     let about = format!("broker {} {}", row.get("Name"), at(row, "Port"));
     if !is_true(row.get("Alive")) {
-        let advice = "systemctl status coffer-broker there; port 8000 must be open from frontends and backends";
-        return Finding::problem("nodes", &about, format!("dead: {}", row.get("ErrMsg")), advice);
+        let advice = "run systemctl status coffer-broker on its host, and check that frontends and backends can \
+                      reach port 8000";
+        return Finding::problem("nodes", &about, format!("down: {}", row.get("ErrMsg")), advice);
     }
     match row.get("Waiting").parse::<u64>().unwrap_or(0) {
         0 => Finding::ok("nodes", &about, "alive"),
         waiting => {
             let advice = "raise memory_budget_mib in broker.toml or add brokers";
-            Finding::warning("nodes", &about, format!("{waiting} requests wait for memory"), advice)
+            Finding::warning("nodes", &about, format!("{waiting} requests are waiting for memory"), advice)
         }
     }
 }
@@ -154,19 +165,28 @@ fn versions(shown: &Shown, own: &str) -> Option<Finding> {
     match seen.len() {
         0 => None,
         1 if seen.contains(own) => Some(Finding::ok("versions", "all nodes", list)),
-        1 => {
-            Some(Finding::warning("versions", "all nodes", format!("{list}; this cofferctl is {own}"), "use the same"))
-        }
-        _ => Some(Finding::warning("versions", "all nodes", list, "finish the upgrade: every node on one version")),
+        1 => Some(Finding::warning(
+            "versions",
+            "all nodes",
+            format!("{list}; this cofferctl is {own}"),
+            "use a cofferctl of the cluster's version",
+        )),
+        _ => Some(Finding::warning(
+            "versions",
+            "all nodes",
+            format!("mixed versions: {list}"),
+            "finish the upgrade, so that every node runs the same version",
+        )),
     }
 }
 
 fn repository(row: &Row) -> Finding {
     let about = format!("repository {}", row.get("RepoName"));
     match row.get("ErrMsg") {
-        "" | "NULL" => Finding::ok("brokers", &about, format!("reached at {}", row.get("Location"))),
+        "" | "NULL" => Finding::ok("brokers", &about, format!("reachable at {}", row.get("Location"))),
         error => {
-            let advice = "ALTER REPOSITORY ... SET PROPERTIES when a key or endpoint changed; else look at SHOW BROKER";
+            let advice = "if a key or endpoint changed, run ALTER REPOSITORY ... SET PROPERTIES; otherwise check \
+                          SHOW BROKER";
             Finding::problem("brokers", &about, error.to_owned(), advice)
         }
     }
@@ -177,17 +197,18 @@ fn tables(shown: &Shown, alive: usize) -> Vec<Finding> {
     for table in &shown.tables {
         let about = &table.name;
         if table.replicas.1 > alive {
-            let found = format!("wants {} replicas, {alive} backends are alive", table.replicas.1);
+            let found = format!("needs {} replicas, but only {alive} backends are alive", table.replicas.1);
             findings.push(Finding::problem("replicas", about, found, "start or add backends"));
         }
         if table.bad > 0 {
-            let found = format!("{} replicas have wrong bytes", table.bad);
-            let advice = "they are copied from healthy ones; if this stays, no healthy one is left: RESTORE the table";
+            let found = format!("{} replicas are corrupt", table.bad);
+            let advice = "they are rebuilt from healthy replicas; if this persists, none is left and you must \
+                          RESTORE the table";
             findings.push(Finding::problem("replicas", about, found, advice));
         }
         if table.behind > 0 {
-            let found = format!("{} replicas lack a version", table.behind);
-            findings.push(Finding::warning("replicas", about, found, "they are caught up by themselves; look again"));
+            let found = format!("{} replicas are missing a version", table.behind);
+            findings.push(Finding::warning("replicas", about, found, "they catch up automatically; check again later"));
         }
     }
     findings.extend(shown.health.iter().flat_map(health));
@@ -195,15 +216,21 @@ fn tables(shown: &Shown, alive: usize) -> Vec<Finding> {
     let single: Vec<&str> = single.collect();
     if let Some(first) = single.first() {
         let found = format!("{} with one replica, such as {first}", single.len());
-        let advice = "a lost disk loses them: ALTER TABLE ... MODIFY PARTITION (*) SET (\"replication_num\" = \"3\")";
+        let advice = "add replicas, or a disk failure will lose data: ALTER TABLE ... MODIFY PARTITION (*) SET \
+                      (\"replication_num\" = \"3\")";
         findings.push(Finding::warning("replicas", "tables", found, advice));
     }
     if findings.is_empty() && !shown.tables.is_empty() {
-        findings.push(Finding::ok("replicas", "tables", format!("{} are whole", shown.tables.len())));
+        findings.push(Finding::ok("replicas", "tables", format!("{} are healthy", shown.tables.len())));
     }
     if shown.tables_left_out > 0 {
-        let found = format!("{} more were not looked at", shown.tables_left_out);
-        findings.push(Finding::warning("replicas", "tables", found, "SHOW TABLETS FROM ... WHERE State = \"BAD\""));
+        let found = format!("{} more were not checked", shown.tables_left_out);
+        findings.push(Finding::warning(
+            "replicas",
+            "tables",
+            found,
+            "check them with SHOW TABLETS FROM ... WHERE State = \"BAD\"",
+        ));
     }
     findings
 }
@@ -215,13 +242,14 @@ fn health(total: &Row) -> Vec<Finding> {
     let mut findings = Vec::new();
     if missing > 0 {
         let found = format!("{missing} of {} are under-replicated", count("TabletNum"));
-        let advice = "start their backends; what was dropped, or is dead for tablet_repair_delay_factor_second, is made \
-                      anew on others that have room: SHOW PROC \"/cluster_health/tablet_health\" counts down";
+        let advice = "start their backends, or wait: replicas of a backend that was dropped, or is down for \
+                      tablet_repair_delay_factor_second, are rebuilt on others that have space; follow the repair \
+                      with SHOW PROC \"/cluster_health/tablet_health\"";
         findings.push(Finding::warning("replicas", "tablets", found, advice));
     }
     if unrecoverable > 0 {
-        let found = format!("{unrecoverable} of {} have no whole replica", count("TabletNum"));
-        let advice = "start the backends that have them, or RESTORE the tables";
+        let found = format!("{unrecoverable} of {} have no intact replica", count("TabletNum"));
+        let advice = "start the backends that hold their replicas, or RESTORE the tables";
         findings.push(Finding::problem("replicas", "tablets", found, advice));
     }
     findings
@@ -296,34 +324,34 @@ mod tests {
     fn every_illness_is_found_and_named() {
         type Spoil = fn(&mut Shown);
         let cases: [(Level, &str, Spoil); 19] = [
-            (Level::Problem, "none leads", |s| s.frontends[0] = frontend("false", "true")),
-            (Level::Problem, "does not answer the others", |s| s.frontends[1] = frontend("false", "false")),
-            (Level::Warning, "1 that vote", |s| s.frontends.truncate(1)),
-            (Level::Warning, "4 that vote", |s| s.frontends.push(frontend("false", "true"))),
-            (Level::Problem, "dead, 7 replicas lie on it: connection refused", |s| {
+            (Level::Problem, "there is no leader", |s| s.frontends[0] = frontend("false", "true")),
+            (Level::Problem, "unreachable from the other frontends", |s| s.frontends[1] = frontend("false", "false")),
+            (Level::Warning, "voting members: 1", |s| s.frontends.truncate(1)),
+            (Level::Warning, "voting members: 4", |s| s.frontends.push(frontend("false", "true"))),
+            (Level::Problem, "down, with 7 replicas: connection refused", |s| {
                 s.backends.push(backend_row("false", "", ""));
             }),
-            (Level::Problem, "backends: there are none", |s| s.backends.clear()),
+            (Level::Problem, "backends: none are registered", |s| s.backends.clear()),
             (Level::Problem, "data directory /d2: read-only", |s| {
                 s.backends[0] =
                     Row::of(&[("Alive", "true"), ("ErrMsg", "data directory /d2: read-only"), ("Version", "1")]);
             }),
-            (Level::Warning, "fullest disk 85 %", |s| s.backends[0] = backend_row("true", "85.00 %", "1")),
-            (Level::Problem, "fullest disk 99 %", |s| s.backends[0] = backend_row("true", "99.00 %", "1")),
+            (Level::Warning, "disk is 85 % full", |s| s.backends[0] = backend_row("true", "85.00 %", "1")),
+            (Level::Problem, "disk is 99 % full", |s| s.backends[0] = backend_row("true", "99.00 %", "1")),
             (Level::Warning, "1, 2", |s| s.backends[0] = backend_row("true", "1.00 %", "2")),
-            (Level::Problem, "dead: gone", |s| s.brokers[0] = Row::of(&[("Alive", "false"), ("ErrMsg", "gone")])),
+            (Level::Problem, "down: gone", |s| s.brokers[0] = Row::of(&[("Alive", "false"), ("ErrMsg", "gone")])),
             (Level::Problem, "901.0 s behind the frontend", |s| {
                 s.brokers[0] = Row::of(&[("Alive", "true"), ("ClockAheadMs", "-901000"), ("Version", "1")]);
             }),
-            (Level::Warning, "5 requests wait", |s| {
+            (Level::Warning, "5 requests are waiting", |s| {
                 s.brokers[0] = Row::of(&[("Alive", "true"), ("Waiting", "5"), ("Version", "1")]);
             }),
             (Level::Problem, "no such bucket", |s| s.repositories[0] = Row::of(&[("ErrMsg", "no such bucket")])),
-            (Level::Problem, "wants 3 replicas, 2 backends", |s| s.tables[0].replicas = (2, 3)),
-            (Level::Problem, "1 replicas have wrong bytes", |s| s.tables[0].bad = 1),
-            (Level::Warning, "2 replicas lack a version", |s| s.tables[0].behind = 2),
+            (Level::Problem, "needs 3 replicas, but only 2 backends", |s| s.tables[0].replicas = (2, 3)),
+            (Level::Problem, "1 replicas are corrupt", |s| s.tables[0].bad = 1),
+            (Level::Warning, "2 replicas are missing a version", |s| s.tables[0].behind = 2),
             (Level::Warning, "4 of 9 are under-replicated", |s| s.health = vec![health_row("4", "0")]),
-            (Level::Problem, "1 of 9 have no whole replica", |s| s.health = vec![health_row("0", "1")]),
+            (Level::Problem, "1 of 9 have no intact replica", |s| s.health = vec![health_row("0", "1")]),
         ];
         for (level, text, spoil) in cases {
             let mut shown = well();

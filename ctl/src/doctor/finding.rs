@@ -4,7 +4,7 @@ use crate::screen;
 use serde::Serialize;
 
 /// Where the guide is that findings name.
-const GUIDE: &str = "the guide: /usr/share/doc/coffer-ctl/README.md, deploy/README.md in the source tree";
+const GUIDE: &str = "The guide is /usr/share/doc/coffer-ctl/README.md, or deploy/README.md in the source tree.";
 
 /// How bad a finding is, in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]

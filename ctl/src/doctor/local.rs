@@ -37,7 +37,7 @@ pub(crate) fn look(config_dir: &Path) -> Vec<Finding> {
                 findings.extend(found.iter().map(|dir| directory(dir, writer.as_ref())));
             }
             Err(error) => {
-                let advice = format!("correct it: coffer-{role} will not start with it");
+                let advice = format!("correct the file; coffer-{role} cannot start with it");
                 findings.push(Finding::problem("config", &about, error.message(), &advice));
             }
         }
@@ -74,7 +74,8 @@ fn host(role: &str, text: &str, about: &str) -> Option<Finding> {
     let host = table.get("host").and_then(toml::Value::as_str).unwrap_or("127.0.0.1");
     let loopback = host == "localhost" || host.starts_with("127.");
     (role == "fe" && loopback).then(|| {
-        let found = format!("host = {host:?}: backends and clients on other machines are sent to themselves");
+        let found =
+            format!("host = {host:?} is a loopback address, which backends and clients on other machines cannot reach");
         Finding::warning("config", about, found, "set host to the name or address of this machine")
     })
 }
@@ -93,10 +94,11 @@ fn secret(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     Some(match coffer_proto::secret::metrics_token_of(Path::new(file)) {
         Ok(_) => match reader.and_then(|reader| reader.kept_out(Path::new(file))) {
             Some((found, advice)) => Finding::problem("secret", file, found, &advice),
-            None => Finding::ok("secret", file, "is long and private"),
+            None => Finding::ok("secret", file, "is long enough, and only its owner can read it"),
         },
         Err(error) => {
-            let advice = "the same file on every machine, mode 600, owned by the user coffer: section 2 of the guide";
+            let advice = "put the same file on every machine, with mode 600 and owner coffer; see section 2 of the \
+                          guide";
             Finding::problem("secret", file, error.message(), advice)
         }
     })
@@ -105,16 +107,16 @@ fn secret(text: &str, reader: Option<&Writer>) -> Option<Finding> {
 /// The key that opens the secrets of repositories. Frontends answer without it, until somebody needs a repository.
 fn metadata_key(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     let file = &secret_file(text, "metadata_key_file")?;
-    let advice = "copy it from another frontend, mode 600, owned by the user coffer: section 2 of the guide";
+    let advice = "copy it from another frontend, with mode 600 and owner coffer; see section 2 of the guide";
     Some(match std::fs::metadata(file) {
         Err(error) => Finding::problem("secret", file, error.to_string(), advice),
         Ok(seen) if seen.len() == 0 => Finding::problem("secret", file, "is empty", advice),
         Ok(seen) if seen.permissions().mode() & 0o077 != 0 => {
-            Finding::problem("secret", file, "others can read it", &format!("chmod 600 {file}"))
+            Finding::problem("secret", file, "other users can access it", &format!("chmod 600 {file}"))
         }
         Ok(_) => match reader.and_then(|reader| reader.kept_out(Path::new(file))) {
             Some((found, advice)) => Finding::problem("secret", file, found, &advice),
-            None => Finding::ok("secret", file, "is private"),
+            None => Finding::ok("secret", file, "only its owner can read it"),
         },
     })
 }
@@ -126,7 +128,12 @@ fn certificates(text: &str, about: &str) -> Option<Finding> {
         Ok(config) => config,
         Err(error) => {
             let found = format!("[tls]: {}", error.to_string().trim().replace('\n', " "));
-            return Some(Finding::problem("tls", about, found, "correct it: the process will not start with it"));
+            return Some(Finding::problem(
+                "tls",
+                about,
+                found,
+                "correct the [tls] section; the process cannot start with it",
+            ));
         }
     };
     if config == TlsConfig::default() {
@@ -141,9 +148,10 @@ fn certificates(text: &str, about: &str) -> Option<Finding> {
     let ends = || Authority::read(&config.ca_file)?.file_ends_within(&config.cert_file, reach::ENDS_SOON);
     Some(match tls::check(&config) {
         Ok(()) if config.between_processes() && ends().is_ok_and(|ends| ends) => reach::ends_soon(about),
-        Ok(()) => Finding::ok("tls", about, "certificate and key belong together"),
+        Ok(()) => Finding::ok("tls", about, "the certificate matches its key"),
         Err(error) => {
-            let advice = "cofferctl certs makes them; the key has mode 600 and is owned by the user coffer";
+            let advice = "create the certificate and key with cofferctl certs, and give the key mode 600 and owner \
+                          coffer";
             Finding::problem("tls", about, error.message(), advice)
         }
     })
@@ -163,13 +171,16 @@ pub(crate) fn certificate(config_dir: &Path) -> Option<(PathBuf, PathBuf)> {
 fn directory(dir: &Path, writer: Option<&Writer>) -> Finding {
     let about = dir.display().to_string();
     match rustix::fs::statvfs(dir) {
-        Err(error) => Finding::problem("disks", &about, error.to_string(), "make it, owned by the user coffer"),
+        Err(error) => Finding::problem("disks", &about, error.to_string(), "create the directory with owner coffer"),
         Ok(_) if dir.metadata().is_ok_and(|meta| !meta.is_dir()) => {
-            Finding::problem("disks", &about, "is no directory", "name a directory")
+            Finding::problem("disks", &about, "is not a directory", "set the option to a directory")
         }
-        Ok(stat) if stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) => {
-            Finding::problem("disks", &about, "is mounted read-only", "look at the kernel's log; mount it for writing")
-        }
+        Ok(stat) if stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) => Finding::problem(
+            "disks",
+            &about,
+            "is mounted read-only",
+            "check the kernel log for disk errors, then remount it read-write",
+        ),
         Ok(stat) => match writer.and_then(|writer| writer.hindered(dir)) {
             Some((found, advice)) => Finding::problem("disks", &about, found, &advice),
             None => space(&about, (stat.f_bavail, stat.f_blocks), (stat.f_favail, stat.f_files)),
@@ -183,8 +194,8 @@ fn space(about: &str, blocks: (u64, u64), inodes: (u64, u64)) -> Finding {
     let (bytes, files) = (share(blocks), share(inodes));
     let found = format!("{bytes} % of space and {files} % of inodes are free");
     match bytes.min(files) {
-        free if free < FREE_PROBLEM => Finding::problem("disks", about, found, "make room or add a directory; soon"),
-        free if free < FREE_WARNING => Finding::warning("disks", about, found, "plan for more space"),
+        free if free < FREE_PROBLEM => Finding::problem("disks", about, found, "free space or add a directory soon"),
+        free if free < FREE_WARNING => Finding::warning("disks", about, found, "plan to add disk space"),
         _ => Finding::ok("disks", about, found),
     }
 }
@@ -214,14 +225,15 @@ fn open_files(text: &str) -> Option<u64> {
 
 fn judge_limits(about: &str, files: u64) -> Finding {
     if files >= MIN_OPEN_FILES {
-        return Finding::ok("limits", about, format!("may open {files} files"));
+        return Finding::ok("limits", about, format!("the limit of open files is {files}"));
     }
-    let found = format!("may open {files} files; {MIN_OPEN_FILES} are needed");
+    let found = format!("the limit of open files is {files}, but {MIN_OPEN_FILES} are needed");
     Finding::warning(
         "limits",
         about,
         found,
-        "LimitNOFILE=1048576 in its unit, which the packages' have: then the container or host allows no more; else ulimit -n",
+        "set LimitNOFILE=1048576 in its unit, or use ulimit -n without systemd; the packaged units already set it, \
+         so with those, raise the limit of the container or host",
     )
 }
 
@@ -251,7 +263,7 @@ mod tests {
         let of = |part: &str| findings.iter().find(|f| format!("{} {}", f.about, f.found).contains(part)).unwrap();
         assert_eq!(of("fe.toml").level, Level::Problem);
         assert_eq!(of("/gone").level, Level::Problem);
-        assert!(of("/be.toml is no directory").advice.contains("name a directory"));
+        assert!(of("/be.toml is not a directory").advice.contains("set the option to a directory"));
         assert!(of("/data").found.contains("% of space"));
         assert_eq!(host("fe", "host = \"127.0.0.1\"", "f").unwrap().level, Level::Warning);
         assert_eq!(host("fe", "host = \"fe1\"", "f"), None);

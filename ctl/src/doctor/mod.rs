@@ -44,7 +44,8 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
     if findings.is_empty() {
         let dir = args.config_dir.display();
         return Err(Error::invalid(format!(
-            "nothing to check: no configuration in {dir}, no running process here; --mysql host:9030 names a cluster"
+            "nothing to check: {dir} has no configuration and no Coffer process runs here; to check a cluster, pass \
+             --mysql host:9030"
         )));
     }
     let text = match args.output {
@@ -72,13 +73,13 @@ async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir: &
         Err(error) => {
             let insecure = certificates.is_none() && error.number() == TLS_REQUIRED;
             let advice = if insecure {
-                "name the certificate of the cluster's authority: --ca ca.pem"
+                "the frontend requires TLS; pass the cluster's CA certificate with --ca ca.pem"
             } else if error.kind() == coffer_stdx::ErrorKind::Denied {
-                "give --user, and the password in the variable COFFER_PASSWORD"
+                "pass --user, and put the password in the environment variable COFFER_PASSWORD"
             } else if error.reason() == Some(Reason::NoLeader) {
-                "a majority of the frontends has to run: look at each of them, and at section 9 of the guide"
+                "a majority of the frontends must be running; check each of them, and see section 9 of the guide"
             } else {
-                "check the address and --ca; systemctl status coffer-fe there; another frontend may answer"
+                "check the address and --ca, run systemctl status coffer-fe on that host, or try another frontend"
             };
             return Ok(vec![Finding::problem("nodes", &format!("frontend {address}"), error.message(), advice)]);
         }

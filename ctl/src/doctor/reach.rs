@@ -56,9 +56,10 @@ async fn look_at(port: Port, certificates: Option<&Certificates>) -> Vec<Finding
     let open = match connected {
         Ok(Ok(open)) => Ok(open),
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => {
-            Err(format!("no answer in {} s: a firewall drops it, or the machine is away", CONNECT_LIMIT.as_secs()))
-        }
+        Err(_) => Err(format!(
+            "no answer within {} s: a firewall drops the connection, or the host is down",
+            CONNECT_LIMIT.as_secs()
+        )),
     };
     let open = match open {
         Ok(open) => open,
@@ -67,7 +68,7 @@ async fn look_at(port: Port, certificates: Option<&Certificates>) -> Vec<Finding
             return vec![Finding::problem("ports", &about, error, advice)];
         }
     };
-    let mut findings = vec![Finding::ok("ports", &about, "answers")];
+    let mut findings = vec![Finding::ok("ports", &about, "is reachable")];
     match (port.purpose, certificates) {
         // A frontend showed its certificate when it was asked; the other way begins in plain text.
         ("MySQL", _) => {}
@@ -83,18 +84,18 @@ async fn secure(port: &Port, about: &str, open: TcpStream, certificates: &Certif
     let host = port.address.rsplit_once(':').map_or(port.address.as_str(), |(host, _)| host);
     let greeted = match tokio::time::timeout(CONNECT_LIMIT, certificates.authority.greet(host, open)).await {
         Ok(greeted) => greeted,
-        Err(_) => Err(Refused::Other(format!("no TLS within {} s", CONNECT_LIMIT.as_secs()))),
+        Err(_) => Err(Refused::Other(format!("no TLS handshake within {} s", CONNECT_LIMIT.as_secs()))),
     };
     let mut stream = match greeted {
         Ok(stream) => stream,
         Err(Refused::Certificate(error)) => {
-            let advice =
-                "make one for the name that the node was added with: cofferctl certs; then restart the process";
+            let advice = "run cofferctl certs for the host name that the node was added with, then restart the process";
             return vec![Finding::problem("tls", about, error, advice)];
         }
         Err(Refused::Other(error)) => {
-            let advice = "set ca_file, cert_file and key_file below [tls] on every machine, and https for HTTP ports";
-            let mut findings = vec![Finding::warning("tls", about, format!("speaks no TLS: {error}"), advice)];
+            let advice = "set ca_file, cert_file and key_file in [tls] on every machine, and https = true for HTTP \
+                          ports";
+            let mut findings = vec![Finding::warning("tls", about, format!("does not use TLS: {error}"), advice)];
             if port.purpose == "HTTP" {
                 findings.extend(plain(port, about).await);
             }
@@ -102,7 +103,7 @@ async fn secure(port: &Port, about: &str, open: TcpStream, certificates: &Certif
         }
     };
     let ends = certificates.authority.ends_within(&stream, ENDS_SOON).then(|| ends_soon(about));
-    let mut findings = vec![Finding::ok("tls", about, "shows a certificate of the authority")];
+    let mut findings = vec![Finding::ok("tls", about, "presents a certificate signed by the CA")];
     if port.purpose == "HTTP" {
         findings.push(judge_answer(port, about, health(&port.address, stream).await));
     } else if certificates.own {
@@ -115,20 +116,22 @@ async fn secure(port: &Port, about: &str, open: TcpStream, certificates: &Certif
 
 /// Certificates that were made together end together, and the processes lose each other at that moment.
 pub(super) fn ends_soon(about: &str) -> Finding {
-    let found = format!("the certificate ends within {} days", ENDS_SOON.as_secs() / 86_400);
+    let found = format!("the certificate expires within {} days", ENDS_SOON.as_secs() / 86_400);
     Finding::warning(
         "tls",
         about,
         found,
-        "make new ones now: cofferctl certs --renew; restart each process with its own",
+        "run cofferctl certs --renew now, then restart each process with its new certificate",
     )
 }
 
 /// What a port for gRPC makes of our certificate.
 fn judge_greeting(about: &str, went: std::io::Result<()>) -> Finding {
-    let advice = "certificates of one authority on every machine (cofferctl certs), and a restart of the process";
+    let advice = "install certificates from the same CA on every machine (cofferctl certs), then restart the process";
     match went {
-        Ok(()) => Finding::ok("tls", about, "shows a certificate of the authority and takes the one of this machine"),
+        Ok(()) => {
+            Finding::ok("tls", about, "presents a certificate signed by the CA, and accepts this machine's certificate")
+        }
         Err(error) => {
             Finding::problem("tls", about, format!("refuses the certificate of this machine: {error}"), advice)
         }
@@ -142,9 +145,9 @@ async fn plain(port: &Port, about: &str) -> Option<Finding> {
 }
 
 fn judge_answer(port: &Port, about: &str, off_ms: Option<i64>) -> Finding {
-    let advice = "a port that speaks HTTPS is looked at with --ca; else see the journal of the process";
+    let advice = "pass --ca if the port uses HTTPS; otherwise check the journal of the process";
     off_ms.map_or_else(
-        || Finding::warning("clocks", about, "/api/health gives no answer with a date", advice),
+        || Finding::warning("clocks", about, "cannot read the clock: /api/health returned no Date header", advice),
         |off_ms| judge_clock(&port.node, off_ms, "this machine"),
     )
 }
@@ -188,7 +191,7 @@ pub(super) fn judge_clock(node: &str, off_ms: i64, other: &str) -> Finding {
     match off_ms.saturating_abs() {
         off if off >= CLOCK_PROBLEM_MS => Finding::problem("clocks", node, found, advice),
         off if off >= CLOCK_WARNING_MS => Finding::warning("clocks", node, found, advice),
-        _ => Finding::ok("clocks", node, format!("goes as that of {other}")),
+        _ => Finding::ok("clocks", node, format!("in sync with {other}")),
     }
 }
 

@@ -49,7 +49,7 @@ impl Writer {
         let owner = file.metadata().ok()?.uid();
         (self.uid != 0 && self.uid != owner).then(|| {
             let (name, shown) = (&self.name, file.display());
-            (format!("{name} may not read it: it belongs to user {owner}"), format!("chown coffer: {shown}"))
+            (format!("{name} cannot read it: it is owned by user {owner}"), format!("chown coffer: {shown}"))
         })
     }
 
@@ -61,7 +61,7 @@ impl Writer {
             (false, false) => mode,
         };
         if self.uid != 0 && bits & WRITE_AND_ENTER != WRITE_AND_ENTER {
-            let found = format!("{name} may not write there: it belongs to user {uid} with mode {:o}", mode & 0o7777);
+            let found = format!("{name} cannot write there: it is owned by user {uid} with mode {:o}", mode & 0o7777);
             return Some((found, format!("chown coffer: {shown}; chmod 700 {shown}")));
         }
         let closed = match &self.sees {
@@ -70,8 +70,8 @@ impl Writer {
             Sees::All => false,
         };
         closed.then(|| {
-            let found = format!("{name} may not write there: its unit sees it read-only");
-            (found, format!("systemctl edit {name}: [Service] and ReadWritePaths=-{shown}; then restart it"))
+            let found = format!("{name} cannot write there: it is read-only for its systemd unit");
+            (found, format!("run systemctl edit {name}, add ReadWritePaths=-{shown} under [Service], and restart it"))
         })
     }
 }
@@ -175,7 +175,7 @@ mod tests {
             said(&writer, "/disk2/coffer", (0, 0), 0o40755).contains("user 0 with mode 755 -> chown coffer: /disk2")
         );
         assert!(said(&writer, "/disk2/coffer", (998, 997), 0o40500).contains("mode 500"));
-        assert!(said(&writer, "/disk3", (998, 997), 0o40700).contains("-> systemctl edit coffer-be"));
+        assert!(said(&writer, "/disk3", (998, 997), 0o40700).contains("-> run systemctl edit coffer-be"));
         let plain = of_unit("coffer-be", &shown.replace("strict", "no"), users).unwrap();
         assert_eq!(said(&plain, "/disk3", (998, 997), 0o40700), "");
         assert_eq!(of_unit("coffer-be", "LoadState=not-found\nUser=\n", users), None);
@@ -190,7 +190,7 @@ mod tests {
         let (uid, groups) = identity(&std::fs::read_to_string("/proc/self/status").unwrap()).unwrap();
         let own = Writer { name: "x".to_owned(), uid, groups, sees: Sees::Mounts(MOUNTS.to_owned()) };
         let dir = tempfile::tempdir().unwrap();
-        assert!(own.hindered(dir.path()).unwrap().0.contains("its unit sees it read-only"));
+        assert!(own.hindered(dir.path()).unwrap().0.contains("read-only for its systemd unit"));
         assert_eq!(own.kept_out(dir.path()), None);
         let other = Writer { uid: uid + 1, ..own.clone() };
         assert!(other.kept_out(dir.path()).unwrap().1.starts_with("chown coffer: "));

@@ -171,7 +171,7 @@ async fn doctor_looks_at_certificates(cluster: &Cluster, ours: &Path, theirs: &P
     let (_, ill) = doctor(cluster, Some(theirs)).await?;
     assert!(ill.len() == 1 && ill[0].contains("\"problem\" \"nodes\"") && ill[0].contains("ertificate"), "{ill:?}");
     let (well, ill) = doctor(cluster, None).await?;
-    assert!(well == 0 && ill.iter().any(|said| said.contains("looked at with --ca")), "{ill:?}");
+    assert!(well == 0 && ill.iter().any(|said| said.contains("pass --ca if the port uses HTTPS")), "{ill:?}");
     Ok(())
 }
 
