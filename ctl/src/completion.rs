@@ -4,9 +4,13 @@ use crate::cli::Cli;
 use clap::CommandFactory;
 use clap_complete::Shell;
 
-/// Print them on standard output.
-pub(crate) fn print(shell: Shell) {
+/// The completion script of cofferctl. `bench` replaces the subcommand that only forwards its arguments.
+pub fn script(shell: Shell, bench: Option<clap::Command>) -> String {
+    let mut command = Cli::command();
+    if let Some(bench) = bench {
+        command = command.mut_subcommand("bench", |_| bench.name("bench"));
+    }
     let mut text = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "cofferctl", &mut text);
-    crate::screen::line(String::from_utf8_lossy(&text).trim_end());
+    clap_complete::generate(shell, &mut command, "cofferctl", &mut text);
+    String::from_utf8_lossy(&text).trim_end().to_owned()
 }

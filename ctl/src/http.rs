@@ -14,7 +14,7 @@ const HEALTH_LIMIT: Duration = Duration::from_secs(2);
 const MAX_ANSWER_BYTES: u64 = 16 << 10;
 
 /// A client for `/api/health` and `/api/ready`.
-pub(crate) fn probe() -> Result<reqwest::Client> {
+pub fn probe() -> Result<reqwest::Client> {
     reqwest::Client::builder()
         .timeout(HEALTH_LIMIT)
         .no_proxy()

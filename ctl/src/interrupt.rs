@@ -5,7 +5,7 @@ use coffer_stdx::{Error, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Do `work`, unless somebody asks to stop before it is done; then it is dropped where it is.
-pub(crate) async fn unless<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+pub async fn unless<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let mut terminated = signal(SignalKind::terminate()).context(|| "listen for signals")?;
     let mut interrupted = signal(SignalKind::interrupt()).context(|| "listen for signals")?;
     tokio::select! {

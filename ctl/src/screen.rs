@@ -10,17 +10,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 static FOR_A_PROGRAM: AtomicBool = AtomicBool::new(false);
 
 /// From now on lines go to standard error.
-pub(crate) fn speak_to_a_program() {
+pub fn speak_to_a_program() {
     FOR_A_PROGRAM.store(true, Ordering::Relaxed);
 }
 
 /// One line on standard output, unless a program reads that.
-pub(crate) fn line(text: &str) {
+pub fn line(text: &str) {
     if FOR_A_PROGRAM.load(Ordering::Relaxed) { complain(text) } else { answer(text) }
 }
 
 /// One line on standard output.
-pub(crate) fn answer(text: &str) {
+pub fn answer(text: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{text}");
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn answer_error(error: &Error) {
 }
 
 /// One line on standard error.
-pub(crate) fn complain(text: &str) {
+pub fn complain(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
@@ -45,7 +45,7 @@ pub(crate) fn coloured(word: &str, colour: &str, wanted: bool) -> String {
 }
 
 /// A table with a header; columns as wide as their widest cell.
-pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
+pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = header.iter().map(|name| name.chars().count()).collect();
     for row in rows {
         for (width, cell) in widths.iter_mut().zip(row) {

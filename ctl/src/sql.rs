@@ -21,20 +21,20 @@ const STATEMENT_CHARS: usize = 120;
 
 /// Where a frontend answers, and as whom.
 #[derive(Debug, Clone)]
-pub(crate) struct Login {
+pub struct Login {
     /// `host:port` of the MySQL protocol.
-    pub(crate) address: String,
+    pub address: String,
     /// User name.
-    pub(crate) user: String,
+    pub user: String,
     /// Password, may be empty.
-    pub(crate) password: String,
+    pub password: String,
     /// Certificate of the authority that the frontend has to show one of; without it nothing is encrypted.
-    pub(crate) ca: Option<PathBuf>,
+    pub ca: Option<PathBuf>,
 }
 
 impl Login {
     /// The user that every new cluster has.
-    pub(crate) fn root(address: &str) -> Login {
+    pub fn root(address: &str) -> Login {
         Login { address: address.to_owned(), user: "root".to_owned(), password: String::new(), ca: None }
     }
 
@@ -65,7 +65,7 @@ impl Login {
 
 /// One row of a result.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Row {
+pub struct Row {
     cells: Vec<(String, Option<String>)>,
 }
 
@@ -77,13 +77,13 @@ impl Row {
     }
 
     /// The cell of a column, `""` for NULL or when there is no such column.
-    pub(crate) fn get(&self, column: &str) -> &str {
+    pub fn get(&self, column: &str) -> &str {
         let cell = self.cells.iter().find(|(name, _)| name.eq_ignore_ascii_case(column));
         cell.and_then(|(_, value)| value.as_deref()).unwrap_or("")
     }
 
     /// The integer in a column; an error if the column is missing or holds anything else.
-    pub(crate) fn number(&self, column: &str) -> Result<u64> {
+    pub fn number(&self, column: &str) -> Result<u64> {
         let text = self.get(column);
         text.parse().map_err(|_| {
             Error::not_supported(format!(
@@ -93,7 +93,7 @@ impl Row {
     }
 
     /// Names and values in order.
-    pub(crate) fn cells(&self) -> &[(String, Option<String>)] {
+    pub fn cells(&self) -> &[(String, Option<String>)] {
         &self.cells
     }
 
@@ -147,7 +147,7 @@ impl RawRow {
 
 /// A session with a frontend.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub struct Session {
     login: Login,
     setup: Vec<String>,
     conn: Option<Conn>,
@@ -155,7 +155,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// A session; connects with its first statement.
-    pub(crate) fn new(login: Login) -> Session {
+    pub fn new(login: Login) -> Session {
         Session::with_setup(login, Vec::new())
     }
 
@@ -171,7 +171,7 @@ impl Session {
     }
 
     /// Run a statement and return its rows.
-    pub(crate) async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
+    pub async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
         let mut conn = self.usable().await?;
         match conn.query::<mysql_async::Row, _>(statement).await {
             Ok(rows) => {
@@ -187,7 +187,7 @@ impl Session {
     }
 
     /// The same without asking first whether the connection still works.
-    pub(crate) async fn query_now(&mut self, statement: &str) -> Result<Vec<Row>> {
+    pub async fn query_now(&mut self, statement: &str) -> Result<Vec<Row>> {
         if self.conn.is_none() {
             self.conn = Some(self.connect().await?);
         }
@@ -252,7 +252,7 @@ fn failed(statement: &str, error: &mysql_async::Error) -> Error {
 }
 
 /// The MySQL error number for a database that already exists.
-pub(crate) const DATABASE_EXISTS: u16 = 1007;
+pub const DATABASE_EXISTS: u16 = 1007;
 /// The MySQL error number for a server that requires TLS.
 pub(crate) const TLS_REQUIRED: u16 = 3159;
 
@@ -273,7 +273,7 @@ fn kind_of(error: &mysql_async::Error) -> ErrorKind {
 }
 
 /// A PROPERTIES clause with a leading space; empty if there are no properties. It may contain secrets.
-pub(crate) fn properties_clause(properties: &[(String, String)]) -> String {
+pub fn properties_clause(properties: &[(String, String)]) -> String {
     let pairs: Vec<String> =
         properties.iter().map(|(key, value)| format!("{} = {}", quoted(key), quoted(value))).collect();
     if pairs.is_empty() { String::new() } else { format!(" PROPERTIES ({})", pairs.join(", ")) }

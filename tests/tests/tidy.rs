@@ -56,6 +56,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("ctl", &["repo", "store", "rowset", "ddl", "table", "mysql", "proto", "stdx"]),
+    ("bench", &["ctl", "ddl", "proto", "stdx", "store"]),
     ("tests", &["stdx"]),
     ("test-servers", &["stdx"]),
 ];
@@ -178,7 +179,8 @@ fn testing_one_crate_selects_the_features_of_the_workspace() {
 
 #[test]
 fn deployed_programs_omit_test_support() {
-    let mut crates = compiled("-p coffer-fe -p coffer-be -p coffer-broker -p coffer-ctl --edges no-dev");
+    let mut crates =
+        compiled("-p coffer-fe -p coffer-be -p coffer-broker -p coffer-ctl -p coffer-bench --edges no-dev");
     crates.retain(|line| line.starts_with("coffer-") && line.split([':', ',']).any(|feature| feature == "testing"));
     assert!(crates.is_empty(), "{crates:?}");
 }

@@ -21,13 +21,7 @@ Exit codes: 0 every row and checksum is back, 1 failed or different, 2 the reque
 
 pub(super) const BENCH: &str = "\
 Examples:
-  cofferctl bench --dir /tmp/b                       TPC-H scale factor 1, compared with `cp -r`
-  cofferctl bench --dir /tmp/b --only-small --frontends 3 --output json
-  cofferctl bench backup --dir /tmp/b --location file:///mnt/backups --big 1GiB --tablets 0
-  cofferctl bench incremental --dir /tmp/b --location file:///mnt/backups --peers restic --scenarios growth,many
-  cofferctl bench protection --dir /tmp/b --location file:///mnt/backups --peers restic
-  cofferctl bench import --dir /tmp/b --rows 1000000,10000000
-  cofferctl bench ddl --dir /tmp/b --frontends 3     changes of the catalog per second";
+  cofferctl bench --help                             all benchmarks and their options";
 
 pub(super) const SECRET: &str = "\
 Examples:

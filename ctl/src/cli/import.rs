@@ -1,4 +1,4 @@
-//! The options of `import` and `bench import`.
+//! The options of `import`.
 
 use super::Output;
 use clap::{Args, value_parser};
@@ -68,24 +68,4 @@ pub(crate) struct ImportArgs {
     /// With JSON, standard output is one report that includes the definitions, and the text goes to standard error.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
-}
-
-/// `bench import`.
-#[derive(Debug, Args)]
-pub(crate) struct ImportBenchArgs {
-    /// Directory for the cluster and MariaDB; created and removed by this run. It needs about 400 bytes per row.
-    #[arg(long)]
-    pub(crate) dir: PathBuf,
-    /// Rows of the table; several sizes are separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "1000000", value_parser = value_parser!(u64).range(1..))]
-    pub(crate) rows: Vec<u64>,
-    /// Repetitions per size, each with another contender first; medians count.
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
-    pub(crate) rounds: u32,
-    /// Measure only the import, without `mariadb-dump | mariadb`.
-    #[arg(long)]
-    pub(crate) no_peer: bool,
-    /// First of a run of 20 consecutive ports.
-    #[arg(long, default_value_t = 21_000, value_parser = value_parser!(u16).range(1..=65_000))]
-    pub(crate) port_base: u16,
 }

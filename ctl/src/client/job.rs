@@ -19,15 +19,15 @@ const AWAY_LIMIT: Duration = Duration::from_secs(60);
 
 /// A job that ended well.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub struct Ended {
     /// Its last row.
     pub(crate) row: Row,
     /// From the first look to the end.
-    pub(crate) took: Duration,
+    pub took: Duration,
 }
 
 /// Wait until the job that `show` shows is FINISHED.
-pub(crate) async fn follow(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
+pub async fn follow(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
     until_end(session, show, what, &mut |_, _| {}).await
 }
 

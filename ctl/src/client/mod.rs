@@ -1,7 +1,7 @@
 //! Submits backups and restores to a cluster and waits for them.
 
-pub(crate) mod job;
-pub(crate) mod progress;
+pub mod job;
+pub mod progress;
 
 use crate::sql::Session;
 use coffer_mysql::{quote, quote_identifier};
@@ -9,12 +9,12 @@ use coffer_stdx::Result;
 use job::Ended;
 
 /// The statement that shows the backup jobs with this label.
-pub(crate) fn show_backup(database: &str, label: &str) -> String {
+pub fn show_backup(database: &str, label: &str) -> String {
     format!("SHOW BACKUP FROM {} WHERE SnapshotName = {}", quote_identifier(database), quote(label))
 }
 
 /// The statement that shows the restore jobs with this label.
-pub(crate) fn show_restore(database: &str, label: &str) -> String {
+pub fn show_restore(database: &str, label: &str) -> String {
     format!("SHOW RESTORE FROM {} WHERE LABEL = {}", quote_identifier(database), quote(label))
 }
 
@@ -41,6 +41,6 @@ pub(crate) async fn restore_and_wait(
 }
 
 /// Seconds since the Unix epoch, for unique labels.
-pub(crate) fn seconds_now() -> u64 {
+pub fn seconds_now() -> u64 {
     coffer_stdx::time::now_ms() / 1000
 }

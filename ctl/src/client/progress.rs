@@ -9,7 +9,7 @@ const COUNT: &str = "  {msg:24} [{bar:32}] {pos}/{len}, {eta} left";
 const UNKNOWN: &str = "  {msg:24} {spinner} {elapsed}";
 
 /// A bar over bytes; invisible unless standard error is a terminal.
-pub(crate) fn of_bytes(what: &str, total: u64) -> ProgressBar {
+pub fn of_bytes(what: &str, total: u64) -> ProgressBar {
     bar(what, total, BYTES)
 }
 
@@ -47,7 +47,7 @@ fn style(template: &str) -> ProgressStyle {
 }
 
 /// Say what begins.
-pub(crate) fn chapter(text: &str) {
+pub fn chapter(text: &str) {
     screen::line(&format!("\n== {text}"));
 }
 

@@ -15,7 +15,7 @@ const PASSWORD: &str = "COFFER_PASSWORD";
 const LOG_LINES: usize = 12;
 
 /// Return when the frontend leads and reports every backend and broker alive.
-pub(crate) async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<()> {
+pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     let client = http::probe()?;
     for node in &state.processes {
@@ -141,7 +141,7 @@ fn tail(log: &str) -> String {
 }
 
 /// The `host:port` of the frontend that leads, if one answers.
-pub(crate) async fn leader(home: &Home, state: &State) -> Option<String> {
+pub async fn leader(home: &Home, state: &State) -> Option<String> {
     for node in state.of_role(Role::Frontend).filter(|node| node.is_running()) {
         let Some(address) = &node.addresses.mysql else { continue };
         let mut session = Session::new(login(home, address));

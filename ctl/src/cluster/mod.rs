@@ -5,11 +5,11 @@
 
 mod config;
 pub(crate) mod detach;
-pub(crate) mod join;
+pub mod join;
 mod layout;
 mod ports;
-pub(crate) mod process;
-pub(crate) mod state;
+pub mod process;
+pub mod state;
 
 use crate::cli::{ClusterCommand, DownArgs, Output, StartArgs, StatusArgs, StopArgs, UpArgs};
 use crate::{http, interrupt, screen};
@@ -40,7 +40,7 @@ async fn up(args: &UpArgs) -> Result<()> {
 }
 
 /// Create a cluster and return when it is alive. `measured`: for measurements, see [`config::render`].
-pub(crate) async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State)> {
+pub async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State)> {
     let home = Home::new(&args.dir)?;
     if home.has_cluster() {
         let dir = home.dir().display();
@@ -132,7 +132,7 @@ fn purge(home: &Home, state: &State) -> Result<()> {
 }
 
 /// Stop a cluster and remove what it left.
-pub(crate) async fn destroy(home: &Home, state: &State) -> Result<()> {
+pub async fn destroy(home: &Home, state: &State) -> Result<()> {
     halt(state, KILL_LIMIT).await?;
     purge(home, state)
 }
@@ -229,7 +229,7 @@ async fn launch(home: &Home, state: &mut State, limit: Duration) -> Result<()> {
 }
 
 /// A frontend beside the first is added to the cluster before its first start: it asks who it is.
-pub(crate) async fn start_missing(home: &Home, state: &mut State) -> Result<()> {
+pub async fn start_missing(home: &Home, state: &mut State) -> Result<()> {
     for index in 0..state.processes.len() {
         let node = &state.processes[index];
         if node.is_running() {
@@ -244,7 +244,7 @@ pub(crate) async fn start_missing(home: &Home, state: &mut State) -> Result<()> 
 }
 
 /// Send a signal that ends a process, and wait until it is gone.
-pub(crate) async fn end(node: &Node, signal: Signal, limit: Duration) -> Result<()> {
+pub async fn end(node: &Node, signal: Signal, limit: Duration) -> Result<()> {
     let Some(process) = node.process else { return Ok(()) };
     process.signal(signal)?;
     match process.ended_within(limit).await {
@@ -254,7 +254,7 @@ pub(crate) async fn end(node: &Node, signal: Signal, limit: Duration) -> Result<
 }
 
 /// Start a node again that ended.
-pub(crate) fn restart(home: &Home, state: &mut State, name: &str) -> Result<()> {
+pub fn restart(home: &Home, state: &mut State, name: &str) -> Result<()> {
     let index = state.processes.iter().position(|node| node.name == name);
     start_one(home, state, index.ok_or_else(|| Error::bug(format!("no node {name}")))?)
 }

@@ -14,26 +14,26 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// A process we started: its id and when the kernel says it began (clock ticks since boot).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub struct Identity {
     /// Process id.
-    pub(crate) pid: u32,
+    pub pid: u32,
     /// Field 22 of `/proc/<pid>/stat`.
     pub(crate) start_ticks: u64,
 }
 
 impl Identity {
     /// The identity of a process that was just started.
-    pub(crate) fn of(pid: u32) -> Identity {
+    pub fn of(pid: u32) -> Identity {
         Identity { pid, start_ticks: stat_of(pid).map_or(0, |stat| stat.start_ticks) }
     }
 
     /// Whether it still runs. A process that ended but was not reaped does not.
-    pub(crate) fn is_running(self) -> bool {
+    pub fn is_running(self) -> bool {
         stat_of(self.pid).is_some_and(|stat| stat.start_ticks == self.start_ticks && !stat.ended)
     }
 
     /// Send a signal, when it still runs.
-    pub(crate) fn signal(self, signal: Signal) -> Result<()> {
+    pub fn signal(self, signal: Signal) -> Result<()> {
         let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw);
         match pid {
             Some(pid) if self.is_running() => match rustix::process::kill_process(pid, signal) {
@@ -45,7 +45,7 @@ impl Identity {
     }
 
     /// A figure of `/proc/<pid>/status` in bytes: `VmRSS` now, `VmHWM` at most.
-    pub(crate) fn memory(self, field: &str) -> u64 {
+    pub fn memory(self, field: &str) -> u64 {
         let text = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
         let kib = line.and_then(|line| line.split_ascii_whitespace().next()?.parse::<u64>().ok());
@@ -53,7 +53,7 @@ impl Identity {
     }
 
     /// Let `VmHWM` begin anew.
-    pub(crate) fn forget_peak(self) -> Result<()> {
+    pub fn forget_peak(self) -> Result<()> {
         let path = format!("/proc/{}/clear_refs", self.pid);
         std::fs::write(&path, "5").context(|| format!("write {path}"))
     }
@@ -93,7 +93,7 @@ fn parse_stat(line: &str) -> Option<Stat> {
 }
 
 /// The program's file: beside cofferctl, else on PATH.
-pub(crate) fn find_program(name: &str) -> Result<PathBuf> {
+pub fn find_program(name: &str) -> Result<PathBuf> {
     let own = std::env::current_exe().context(|| "find the path of cofferctl itself")?;
     let beside = own.parent().unwrap_or(Path::new(".")).join(name);
     if beside.is_file() {
@@ -102,8 +102,8 @@ pub(crate) fn find_program(name: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file()).ok_or_else(|| {
         coffer_stdx::Error::not_found(format!(
-            "program {name} is neither in cofferctl's directory ({}) nor on PATH: build it with `cargo build \
-             --release`",
+            "program {name} is neither in cofferctl's directory ({}) nor on PATH: install it there, or build it with \
+             `cargo programs --release`",
             beside.display()
         ))
     })

@@ -21,7 +21,7 @@ const FORMAT: u32 = 1;
 /// What a process is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Role {
+pub enum Role {
     /// `coffer-fe`.
     Frontend,
     /// `coffer-be`.
@@ -41,7 +41,7 @@ impl Role {
     }
 
     /// The word in answers.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Role::Frontend => "frontend",
             Role::Backend => "backend",
@@ -57,14 +57,14 @@ impl Role {
 
 /// Where a process answers, each as `host:port`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Addresses {
+pub struct Addresses {
     /// MySQL protocol; frontends only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) mysql: Option<String>,
+    pub mysql: Option<String>,
     /// Health, metrics, stream load.
-    pub(crate) http: String,
+    pub http: String,
     /// Among processes.
-    pub(crate) grpc: String,
+    pub grpc: String,
 }
 
 impl Addresses {
@@ -77,17 +77,17 @@ impl Addresses {
 
 /// One process of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Node {
+pub struct Node {
     /// `fe-1`, `be-2`, `broker-1`; also the names of its files.
-    pub(crate) name: String,
+    pub name: String,
     /// What it is.
-    pub(crate) role: Role,
+    pub role: Role,
     /// Where it answers.
     #[serde(flatten)]
-    pub(crate) addresses: Addresses,
+    pub addresses: Addresses,
     /// The process, once it was started.
     #[serde(flatten)]
-    pub(crate) process: Option<Identity>,
+    pub process: Option<Identity>,
 }
 
 impl Node {
@@ -97,21 +97,21 @@ impl Node {
     }
 
     /// Whether its process exists.
-    pub(crate) fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.process.is_some_and(Identity::is_running)
     }
 }
 
 /// A cluster, as its directory remembers it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct State {
+pub struct State {
     format: u32,
     /// The name of the broker group.
-    pub(crate) broker_name: String,
+    pub broker_name: String,
     /// Directories below which local repositories may lie.
-    pub(crate) local_roots: Vec<PathBuf>,
+    pub local_roots: Vec<PathBuf>,
     /// The processes.
-    pub(crate) processes: Vec<Node>,
+    pub processes: Vec<Node>,
 }
 
 impl State {
@@ -121,12 +121,12 @@ impl State {
     }
 
     /// The nodes of a role.
-    pub(crate) fn of_role(&self, role: Role) -> impl Iterator<Item = &Node> {
+    pub fn of_role(&self, role: Role) -> impl Iterator<Item = &Node> {
         self.processes.iter().filter(move |node| node.role == role)
     }
 
     /// The MySQL address of the first frontend.
-    pub(crate) fn mysql(&self) -> Result<&str> {
+    pub fn mysql(&self) -> Result<&str> {
         let first = self.of_role(Role::Frontend).find_map(|node| node.addresses.mysql.as_deref());
         first.ok_or_else(|| Error::corrupt("cluster.json names no frontend"))
     }
@@ -134,29 +134,29 @@ impl State {
 
 /// A cluster's directory.
 #[derive(Debug, Clone)]
-pub(crate) struct Home {
+pub struct Home {
     dir: PathBuf,
 }
 
 impl Home {
     /// The directory as an absolute path; it need not exist.
-    pub(crate) fn new(dir: &Path) -> Result<Home> {
+    pub fn new(dir: &Path) -> Result<Home> {
         let dir = std::path::absolute(dir).context(|| format!("directory {}", dir.display()))?;
         Ok(Home { dir })
     }
 
     /// The directory itself.
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// Local repositories.
-    pub(crate) fn repos(&self) -> PathBuf {
+    pub fn repos(&self) -> PathBuf {
         self.dir.join("repos")
     }
 
     /// The secret that the processes share.
-    pub(crate) fn secret(&self) -> PathBuf {
+    pub fn secret(&self) -> PathBuf {
         self.dir.join("cluster.secret")
     }
 
@@ -176,7 +176,7 @@ impl Home {
     }
 
     /// A node's data.
-    pub(crate) fn data(&self, node: &str) -> PathBuf {
+    pub fn data(&self, node: &str) -> PathBuf {
         self.dir.join(node)
     }
 
@@ -185,12 +185,12 @@ impl Home {
     }
 
     /// Whether a cluster was created here.
-    pub(crate) fn has_cluster(&self) -> bool {
+    pub fn has_cluster(&self) -> bool {
         self.state_file().is_file()
     }
 
     /// Read the cluster.
-    pub(crate) fn load(&self) -> Result<State> {
+    pub fn load(&self) -> Result<State> {
         let path = self.state_file();
         let text = std::fs::read_to_string(&path).map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Error::invalid(format!(
@@ -233,7 +233,7 @@ impl Home {
     }
 
     /// Keep other cofferctl commands out of this cluster while the file lives.
-    pub(crate) fn lock(&self) -> Result<File> {
+    pub fn lock(&self) -> Result<File> {
         let path = self.dir.join("cluster.lock");
         let file = File::create(&path).context(|| format!("open {}", path.display()))?;
         match file.try_lock() {

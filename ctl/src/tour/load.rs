@@ -16,7 +16,7 @@ const PIECES_AHEAD: usize = 8;
 
 /// Where and as whom to load.
 #[derive(Debug, Clone)]
-pub(crate) struct Loader {
+pub struct Loader {
     client: Client,
     http: String,
     user: String,
@@ -26,12 +26,17 @@ pub(crate) struct Loader {
 
 /// One load request.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Part<'a> {
-    pub(crate) table: Table,
-    pub(crate) scale: f64,
-    pub(crate) part: u32,
-    pub(crate) parts: u32,
-    pub(crate) label: &'a str,
+pub struct Part<'a> {
+    /// The table to generate and load.
+    pub table: Table,
+    /// The TPC-H scale factor.
+    pub scale: f64,
+    /// Which part, counted from 1.
+    pub part: u32,
+    /// The number of parts that the table is generated in.
+    pub parts: u32,
+    /// The label of the stream load.
+    pub label: &'a str,
 }
 
 #[derive(Debug, Deserialize)]
@@ -48,7 +53,7 @@ struct Answer {
 
 impl Loader {
     /// Loads into `database` through the frontend at `http` (`host:port`).
-    pub(crate) fn new(http: &str, user: &str, password: &str, database: &str) -> Result<Loader> {
+    pub fn new(http: &str, user: &str, password: &str, database: &str) -> Result<Loader> {
         let client = Client::builder().no_proxy().redirect(redirect::Policy::none()).build();
         let client = client.map_err(|error| Error::bug(format!("build the HTTP client: {error}")))?;
         let (user, password) = (user.to_owned(), password.to_owned());
@@ -56,14 +61,14 @@ impl Loader {
     }
 
     /// Generate and load one part; returns the number of rows. `bar` advances by bytes sent.
-    pub(crate) async fn load(&self, part: Part<'_>, bar: &ProgressBar) -> Result<u64> {
+    pub async fn load(&self, part: Part<'_>, bar: &ProgressBar) -> Result<u64> {
         let Part { table, scale, part: number, parts, label } = part;
         let write = move |give: &mut dyn FnMut(Bytes) -> bool| table.write_part(scale, number, parts, give);
         self.load_rows((table.name(), label), bar, write).await
     }
 
     /// Load the rows that `write` gives, which returns their number, into a table under a label.
-    pub(crate) async fn load_rows(
+    pub async fn load_rows(
         &self,
         (table, label): (&str, &str),
         bar: &ProgressBar,
@@ -92,7 +97,7 @@ impl Loader {
     }
 
     /// Load one Parquet file; returns the number of rows.
-    pub(crate) async fn load_parquet(&self, table: &str, label: &str, file: Vec<u8>) -> Result<u64> {
+    pub async fn load_parquet(&self, table: &str, label: &str, file: Vec<u8>) -> Result<u64> {
         let request = self.client.put(self.target(table, label).await?).basic_auth(&self.user, Some(&self.password));
         let reply = request.header("label", label).header("format", "parquet").body(file).send().await;
         check(label, reply.map_err(|error| Error::unavailable(format!("load {label}: {error:?}")))?).await

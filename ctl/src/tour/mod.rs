@@ -3,8 +3,8 @@
 //! Nothing here is special: every step is a statement or an HTTP request that a user could send, and is printed. The
 //! tour can be repeated; each run takes a new label and starts from new tables.
 
-pub(crate) mod load;
-pub(crate) mod tables;
+pub mod load;
+pub mod tables;
 
 use crate::cli::TourArgs;
 use crate::client::job::Ended;
@@ -21,19 +21,19 @@ const REPOSITORY: &str = "tour_repo";
 
 /// Where the tour takes place.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub struct Place {
     /// As whom, at which frontend.
-    pub(crate) login: Login,
+    pub login: Login,
     /// HTTP of the frontend.
-    pub(crate) http: String,
+    pub http: String,
     /// Broker group.
-    pub(crate) broker: String,
+    pub broker: String,
     /// Database, made when missing.
-    pub(crate) database: String,
+    pub database: String,
     /// Repository location.
-    pub(crate) location: String,
+    pub location: String,
     /// Repository properties.
-    pub(crate) properties: Vec<(String, String)>,
+    pub properties: Vec<(String, String)>,
 }
 
 impl Place {
@@ -112,7 +112,7 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
 }
 
 /// Make both tables anew.
-pub(crate) async fn create_tables(session: &mut Session, place: &Place, buckets: u32, replicas: usize) -> Result<()> {
+pub async fn create_tables(session: &mut Session, place: &Place, buckets: u32, replicas: usize) -> Result<()> {
     let database = &place.database;
     say_and_run(session, &format!("CREATE DATABASE IF NOT EXISTS {database}")).await?;
     for table in Table::ALL {
@@ -128,7 +128,7 @@ pub(crate) async fn create_tables(session: &mut Session, place: &Place, buckets:
 }
 
 /// Load both tables; returns the number of rows.
-pub(crate) async fn load_tables(place: &Place, scale: f64, label: &str) -> Result<u64> {
+pub async fn load_tables(place: &Place, scale: f64, label: &str) -> Result<u64> {
     let loader = place.loader()?;
     let mut all = 0;
     for table in Table::ALL {
@@ -195,7 +195,7 @@ async fn backup(session: &mut Session, place: &Place, label: &str, kind: &str) -
 }
 
 /// Make the repository, or take it as it is when it lies at the same location; returns its name.
-pub(crate) async fn ensure_repository<'a>(session: &mut Session, place: &Place, name: &'a str) -> Result<&'a str> {
+pub async fn ensure_repository<'a>(session: &mut Session, place: &Place, name: &'a str) -> Result<&'a str> {
     let known = session.query("SHOW REPOSITORIES").await?;
     if let Some(row) = known.iter().find(|row| row.get("RepoName") == name) {
         if row.get("Location") == place.location {
@@ -273,7 +273,7 @@ fn conclude(before: &[Fingerprint], after: &[Fingerprint], loaded: u64, begun: I
 }
 
 /// Print a statement and run it. Only for statements without secrets.
-pub(crate) async fn say_and_run(session: &mut Session, statement: &str) -> Result<()> {
+pub async fn say_and_run(session: &mut Session, statement: &str) -> Result<()> {
     screen::line(&format!("{statement};"));
     session.query(statement).await.map(|_| ())
 }

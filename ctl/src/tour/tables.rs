@@ -16,7 +16,7 @@ const YEARS: std::ops::RangeInclusive<u32> = 1992..=1998;
 
 /// A table of the tour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Table {
+pub enum Table {
     /// `lineitem`, partitioned by month of the ship date.
     LineItem,
     /// `orders`, partitioned by month of the order date.
@@ -25,10 +25,10 @@ pub(crate) enum Table {
 
 impl Table {
     /// Both, in the order in which they are loaded.
-    pub(crate) const ALL: [Table; 2] = [Table::LineItem, Table::Orders];
+    pub const ALL: [Table; 2] = [Table::LineItem, Table::Orders];
 
     /// Its name.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Table::LineItem => "lineitem",
             Table::Orders => "orders",
@@ -106,7 +106,7 @@ impl Table {
     }
 
     /// The same without partitions.
-    pub(crate) fn create_whole(self, database: &str, buckets: u32, replicas: usize) -> String {
+    pub fn create_whole(self, database: &str, buckets: u32, replicas: usize) -> String {
         self.create_with(database, "", buckets, replicas)
     }
 
@@ -123,13 +123,13 @@ impl Table {
     }
 
     /// Count and an order-independent checksum of every column.
-    pub(crate) fn fingerprint(self, database: &str) -> String {
+    pub fn fingerprint(self, database: &str) -> String {
         let sums: Vec<String> = self.columns().iter().map(|(name, _)| format!("checksum({name})")).collect();
         format!("SELECT count(*), {} FROM {database}.{}", sums.join(", "), self.name())
     }
 
     /// About how many bytes of text the table has.
-    pub(crate) fn text_bytes(self, scale: f64) -> u64 {
+    pub fn text_bytes(self, scale: f64) -> u64 {
         let at_one = match self {
             Table::LineItem => 753_000_000.0,
             Table::Orders => 170_000_000.0,

@@ -1,0 +1,80 @@
+//! BACKUP and RESTORE as a whole, on a cluster of its own, beside other tools that carry the same files to the same
+//! storage in the same run: many small tablets and hard links ([`small`]), big tablets ([`big`]), memory of every process.
+//!
+//! Files lie in the page cache for everybody. A backup ends with its objects durable, a restore with its files synced and
+//! in force; nobody syncs what other tools bring down. What came back is compared with what went, outside the time that
+//! counts. The cluster, the folder of the run in the storage and all files go when the run ends, however it ends.
+
+mod big;
+mod proxy;
+mod report;
+mod small;
+mod stage;
+mod tree;
+
+use crate::cli::BackupBenchArgs;
+use crate::common;
+use crate::store::peers;
+use coffer_ctl::UpArgs;
+use coffer_ctl::cluster;
+use coffer_ctl::cluster::state::Role;
+use coffer_ctl::interrupt;
+use coffer_ctl::sql::{Login, Session};
+use coffer_ctl::tour::load::Loader;
+use coffer_stdx::Result;
+use proxy::{Link, Proxy};
+use report::Report;
+use stage::{DATABASE, Stage};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Run the measurements and print them.
+pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
+    let mut properties = args.storage.properties.clone();
+    let link = Link { latency: Duration::from_millis(args.latency), bytes_per_second: args.connection_rate.0 };
+    let _proxy = Proxy::insert(link, &mut properties).await?;
+    let place = peers::Place { location: &args.storage.location, properties: &properties, peers_dir: &args.peers_dir };
+    // What is missing is said before anything is made.
+    let peers = peers::find(&args.peers, &place)?;
+    let up = UpArgs {
+        dir: args.dir.clone(),
+        frontends: 1,
+        backends: args.backends,
+        brokers: u16::from(!args.direct),
+        port_base: args.port_base,
+        repos: common::local_roots(&args.storage.location),
+        timeout: common::UP_TIMEOUT_S,
+    };
+    let root = common::open_store(&args.storage.location, &args.storage.properties)?;
+    // Without merges of files, so that all carry the same ones.
+    let (home, state) = cluster::create(&up, true).await?;
+    let run = format!("bench-backup-{}", std::process::id());
+    let measured = interrupt::unless(async {
+        let login = Login::root(state.mysql()?);
+        let http = &common::first(&state, Role::Frontend)?.addresses.http;
+        let mut stage = Stage {
+            args,
+            home: &home,
+            state: &state,
+            loader: Loader::new(http, &login.user, &login.password, DATABASE)?,
+            session: Session::new(login),
+            root: Arc::clone(&root),
+            run: run.clone(),
+            peers,
+            report: Report::new(Duration::from_secs(args.peer_limit)),
+        };
+        stage.prepare(&properties).await?;
+        if args.tablets > 0 {
+            small::measure(&mut stage).await?;
+        }
+        if args.big.0 > 0 {
+            big::measure(&mut stage).await?;
+        }
+        Ok(stage.report)
+    })
+    .await;
+    let removed = root.delete(&run, true).await;
+    cluster::destroy(&home, &state).await?;
+    measured?.print();
+    removed
+}

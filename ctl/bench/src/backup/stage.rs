@@ -1,0 +1,211 @@
+//! Where everything is measured: the cluster, the storage, the other tools. Jobs and calls are timed here.
+
+use super::report::Report;
+use super::tree::Tree;
+use crate::cli::BackupBenchArgs;
+use crate::common::{self, forget_peaks, settle};
+use crate::cpu::Cpu;
+use crate::store::peers::{Peer, Way};
+use coffer_ctl::client;
+use coffer_ctl::cluster::state::{Home, Role, State};
+use coffer_ctl::screen;
+use coffer_ctl::sql::Session;
+use coffer_ctl::tour;
+use coffer_ctl::tour::load::Loader;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result, fsx};
+use coffer_store::{PutOptions, Store, from_bytes};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The database.
+pub(super) const DATABASE: &str = "bench";
+/// The repository.
+const REPOSITORY: &str = "bench_repo";
+
+/// Everything a part of the measurement needs.
+pub(super) struct Stage<'a> {
+    pub(super) args: &'a BackupBenchArgs,
+    pub(super) home: &'a Home,
+    pub(super) state: &'a State,
+    pub(super) session: Session,
+    pub(super) loader: Loader,
+    /// The location, for cleaning up after other tools.
+    pub(super) root: Arc<dyn Store>,
+    /// The folder of this run below the location.
+    pub(super) run: String,
+    pub(super) peers: Vec<Peer>,
+    pub(super) report: Report,
+}
+
+impl Stage<'_> {
+    /// The directories with the tablets of all backends.
+    pub(super) fn data(&self) -> Vec<PathBuf> {
+        self.state.of_role(Role::Backend).map(|node| self.home.data(&node.name).join("data")).collect()
+    }
+
+    /// A directory for files of this run; it goes with the cluster.
+    pub(super) fn dir(&self, name: &str) -> PathBuf {
+        self.home.repos().join("files").join(name)
+    }
+
+    /// Database and repository.
+    pub(super) async fn prepare(&mut self, properties: &[(String, String)]) -> Result<()> {
+        let args = self.args;
+        let location = format!("{}/{}/repository", args.storage.location.trim_end_matches('/'), self.run);
+        let way = match (args.direct, args.storage.location.split("://").next()) {
+            (false, _) => format!("BROKER {}", self.state.broker_name),
+            (true, Some("s3")) => "S3".to_owned(),
+            (true, Some("hdfs")) => "HDFS".to_owned(),
+            (true, _) => "LOCAL".to_owned(),
+        };
+        let tail = coffer_ctl::sql::properties_clause(properties);
+        self.session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
+        let create = format!("CREATE REPOSITORY {REPOSITORY} WITH {way} ON LOCATION \"{location}\"{tail}");
+        self.session.query(&create).await.map(|_| ())
+    }
+
+    /// Back a table up under this label; from the statement to the end of the job.
+    pub(super) async fn backup(&mut self, label: &str, table: &str, tree: &Tree) -> Result<Duration> {
+        let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
+        let show = client::show_backup(DATABASE, label);
+        self.transfer(&format!("BACKUP {label}"), &statement, &show, tree).await
+    }
+
+    /// The time until every file is linked; the job is cancelled then.
+    pub(super) async fn snapshot(&mut self, label: &str, table: &str) -> Result<Duration> {
+        let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
+        let show = client::show_backup(DATABASE, label);
+        let linked = ["UPLOAD_SNAPSHOT", "UPLOADING", "SAVE_META", "UPLOAD_INFO", "FINISHED"];
+        settle().await?;
+        let took = self.job(&statement, &show, &linked).await?;
+        // It may have ended by itself.
+        let _ = self.session.query(&format!("CANCEL BACKUP FROM {DATABASE}")).await;
+        Ok(took)
+    }
+
+    /// Restore a table under another name.
+    pub(super) async fn restore(&mut self, label: &str, (table, alias): (&str, &str), tree: &Tree) -> Result<Duration> {
+        let show = format!("SHOW SNAPSHOT ON {REPOSITORY} WHERE SNAPSHOT = \"{label}\"");
+        let rows = self.session.query(&show).await?;
+        let timestamp = rows.first().map(|row| row.get("Timestamp").to_owned()).unwrap_or_default();
+        let statement = format!(
+            "RESTORE SNAPSHOT {DATABASE}.{label} FROM {REPOSITORY} ON ({table} AS {alias}) \
+             PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\", \
+             \"force_download\" = \"true\")"
+        );
+        let show = client::show_restore(DATABASE, label);
+        self.transfer(&format!("RESTORE {label}"), &statement, &show, tree).await
+    }
+
+    /// Whether two tables hold the same in these columns.
+    pub(super) async fn compare(&mut self, table: &str, other: &str, columns: &[&str]) -> Result<()> {
+        let sums: Vec<String> = columns.iter().map(|name| format!("checksum({name})")).collect();
+        let select = |table: &str| format!("SELECT count(*), {} FROM {DATABASE}.{table}", sums.join(", "));
+        let one = self.session.query(&select(table)).await?;
+        let two = self.session.query(&select(other)).await?;
+        let cells = |rows: &[coffer_ctl::sql::Row]| rows.iter().map(|row| row.cells().to_vec()).collect::<Vec<_>>();
+        if cells(&one) == cells(&two) {
+            return Ok(());
+        }
+        Err(Error::corrupt(format!("{other} is not {table}: {two:?} and {one:?}")))
+    }
+
+    /// Drop a table; what follows does not meet its removal.
+    pub(super) async fn drop_table(&mut self, table: &str) -> Result<()> {
+        self.session.query(&format!("DROP TABLE {DATABASE}.{table} FORCE")).await.map(|_| ())
+    }
+
+    /// Remove a backup from the repository.
+    pub(super) async fn drop_snapshot(&mut self, label: &str) -> Result<()> {
+        self.session.query(&format!("DROP SNAPSHOT {label} ON {REPOSITORY}")).await.map(|_| ())
+    }
+
+    async fn job(&mut self, statement: &str, show: &str, ends: &[&str]) -> Result<Duration> {
+        let limit = Duration::from_secs(self.args.limit);
+        let begun = Instant::now();
+        tour::say_and_run(&mut self.session, statement).await?;
+        common::wait_for_job(&mut self.session, show, ends, limit).await?;
+        Ok(begun.elapsed())
+    }
+
+    /// Run a job that moves `tree`, print its row and record the peaks of memory.
+    async fn transfer(&mut self, what: &str, statement: &str, show: &str, tree: &Tree) -> Result<Duration> {
+        settle().await?;
+        forget_peaks(self.state)?;
+        let cpu = Cpu::now(self.state);
+        let took = self.job(statement, show, &["FINISHED"]).await?;
+        self.print_row(what, took, &cpu, tree);
+        for node in &self.state.processes {
+            let peak = node.process.map_or(0, |process| process.memory("VmHWM"));
+            self.report.memory(&node.name, what, peak, tree.files);
+        }
+        Ok(took)
+    }
+
+    fn print_row(&self, what: &str, took: Duration, before: &Cpu, tree: &Tree) {
+        let cpu = Cpu::now(self.state).per_gib_since(before, tree.bytes);
+        screen::line(&format!("{what:<16} {:>7.2} s  {cpu}", took.as_secs_f64()));
+    }
+
+    /// Carry a tree to the storage with another tool.
+    pub(super) async fn peer_up(&self, peer: &Peer, tree: &Tree, folder: &str, streams: usize) -> Result<Duration> {
+        let folder = self.folder(folder);
+        // Not every tool makes the folders above its own.
+        self.root.put(&format!("{}/peers/begun", self.run), from_bytes("x"), PutOptions::default()).await?;
+        peer.prepare(&folder).await?;
+        self.timed(peer, Way::Up, tree, peer.call(Way::Up, &tree.dir, &folder, streams)).await
+    }
+
+    /// Carry it back, look at it and remove it here and there. A tool that takes longer than the limit of peers is stopped,
+    /// and that limit is its time: it would have taken more.
+    pub(super) async fn peer_down(&self, peer: &Peer, tree: &Tree, folder: &str, streams: usize) -> Result<Duration> {
+        let folder = self.folder(folder);
+        let target = self.dir("down");
+        std::fs::create_dir_all(&target).context(|| format!("create {}", target.display()))?;
+        let took = self.timed(peer, Way::Down, tree, peer.call(Way::Down, &target, &folder, streams)).await?;
+        if took < self.peer_limit() && !tree.is_in(&target)? {
+            return Err(Error::corrupt(format!("{}: what came back is not what went up", peer.name)));
+        }
+        fsx::remove(&target)?;
+        self.root.delete(&folder, true).await?;
+        Ok(took)
+    }
+
+    fn folder(&self, folder: &str) -> String {
+        format!("{}/peers/{folder}", self.run)
+    }
+
+    /// Time a call of another tool and print its row.
+    async fn timed(
+        &self,
+        peer: &Peer,
+        way: Way,
+        tree: &Tree,
+        call: impl Future<Output = Result<()>>,
+    ) -> Result<Duration> {
+        settle().await?;
+        let said = if way == Way::Up { "up" } else { "down" };
+        let limit = self.peer_limit();
+        let (cpu, begun) = (Cpu::now(self.state), Instant::now());
+        match tokio::time::timeout(limit, call).await {
+            Ok(called) => {
+                let took = called.map(|()| begun.elapsed().min(limit))?;
+                self.print_row(&format!("{}, {said}", peer.name), took, &cpu, tree);
+                Ok(took)
+            }
+            Err(_) if way == Way::Down => {
+                screen::complain(&format!("{}, {said}: stopped after {} s", peer.name, limit.as_secs()));
+                Ok(limit)
+            }
+            // What is not there cannot be carried back.
+            Err(_) => Err(Error::timeout(format!("{}: not within {} s (--peer-limit)", peer.name, limit.as_secs()))),
+        }
+    }
+
+    /// What other tools may take.
+    pub(super) fn peer_limit(&self) -> Duration {
+        Duration::from_secs(self.args.peer_limit)
+    }
+}

@@ -1,0 +1,220 @@
+//! Measurements of the main job on a cluster of its own: real tables in, one replica each, then the same bytes by
+//! `cp -r`, through the broker into nothing, by BACKUP, and by RESTORE, all in one run.
+//!
+//! The files are warm in the page cache for every contender, and every time ends with the bytes durable: `cp` is
+//! followed by `sync`, a backup is FINISHED only when its files are synced.
+
+use crate::cli::BenchArgs;
+use crate::common::{forget_peaks, mebibytes, median, seconds};
+use crate::files::Files;
+use crate::sink;
+use coffer_ctl::client::{job, progress};
+use coffer_ctl::cluster;
+use coffer_ctl::cluster::state::{Home, Role, State};
+use coffer_ctl::interrupt;
+use coffer_ctl::screen;
+use coffer_ctl::sql::{Login, Session};
+use coffer_ctl::tour::{self, Place};
+use coffer_ctl::{Output, UpArgs};
+use coffer_stdx::{Error, Result};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// Backups of an empty table, and there and back again of a small one.
+const EMPTY_ROUNDS: u32 = 5;
+
+/// What was measured, one time per round.
+#[derive(Debug, Default)]
+struct Figures {
+    bytes: u64,
+    files: usize,
+    copy: Vec<Duration>,
+    backup: Vec<Duration>,
+    restore: Vec<Duration>,
+    empty: Vec<Duration>,
+    small: Vec<Duration>,
+    sink: (u64, Duration),
+    memory: Vec<Vec<String>>,
+}
+
+/// Run the measurements and print them.
+pub(crate) async fn run(args: &BenchArgs) -> Result<()> {
+    let up = UpArgs {
+        dir: args.dir.clone().ok_or_else(|| Error::invalid("--dir is missing"))?,
+        frontends: args.frontends,
+        backends: args.backends,
+        brokers: 1,
+        port_base: args.port_base,
+        repos: Vec::new(),
+        timeout: 60,
+    };
+    if args.output == Output::Json {
+        screen::speak_to_a_program();
+    }
+    let (home, state) = cluster::create(&up, true).await?;
+    let measured = interrupt::unless(measure(args, &home, &state)).await;
+    cluster::destroy(&home, &state).await?;
+    match (args.output, measured?) {
+        (Output::Text, figures) => print(&figures),
+        (Output::Json, figures) => screen::answer(&figures.json().to_string()),
+    }
+    Ok(())
+}
+
+async fn measure(args: &BenchArgs, home: &Home, state: &State) -> Result<Figures> {
+    let http = state.of_role(Role::Frontend).next().map(|node| node.addresses.http.clone()).unwrap_or_default();
+    let place = Place {
+        login: Login::root(state.mysql()?),
+        http,
+        broker: state.broker_name.clone(),
+        database: "bench".to_owned(),
+        location: format!("file://{}", home.repos().join("bench").display()),
+        properties: Vec::new(),
+    };
+    let mut session = Session::new(place.login.clone());
+    if args.only_small {
+        tour::say_and_run(&mut session, "CREATE DATABASE bench").await?;
+        tour::ensure_repository(&mut session, &place, "bench_repo").await?;
+        let (empty, small) = (empty_table(&mut session).await?, small_table(&mut session).await?);
+        return Ok(Figures { empty, small, ..Figures::default() });
+    }
+    progress::chapter(&format!("load TPC-H scale factor {}", args.scale));
+    tour::create_tables(&mut session, &place, args.buckets, 1).await?;
+    tour::load_tables(&place, args.scale, "bench").await?;
+
+    progress::chapter("measure");
+    let data: Vec<PathBuf> = state.of_role(Role::Backend).map(|node| home.data(&node.name).join("data")).collect();
+    let files = Files::find(&data)?;
+    let mut figures = Figures { bytes: files.bytes, files: files.paths.len(), ..Figures::default() };
+    let broker = state.of_role(Role::Broker).next().map(|node| node.addresses.grpc.clone()).unwrap_or_default();
+    coffer_proto::secret::load(&home.secret())?;
+    figures.sink = sink::measure(&broker, &files, args.streams).await?;
+    tour::ensure_repository(&mut session, &place, "bench_repo").await?;
+    for round in 1..=args.rounds {
+        let files = Files::find_settled(&data, figures.bytes).await?;
+        figures.copy.push(files.copy(&home.repos().join("copy")).await?);
+        round_trip(&mut session, state, &format!("round_{round}"), &mut figures).await?;
+    }
+    figures.empty = empty_table(&mut session).await?;
+    figures.small = small_table(&mut session).await?;
+    Ok(figures)
+}
+
+/// Back up, drop, restore.
+async fn round_trip(session: &mut Session, state: &State, label: &str, figures: &mut Figures) -> Result<()> {
+    forget_peaks(state)?;
+    let backup = format!("BACKUP SNAPSHOT bench.{label} TO bench_repo ON (lineitem, orders)");
+    figures.backup.push(timed(session, &backup, "SHOW BACKUP FROM bench").await?);
+    remember_peaks(state, &format!("backup, {label}"), &mut figures.memory);
+    let show = format!("SHOW SNAPSHOT ON bench_repo WHERE SNAPSHOT = \"{label}\"");
+    let timestamp = session.query(&show).await?.first().map(|row| row.get("Timestamp").to_owned()).unwrap_or_default();
+    for table in tour::tables::Table::ALL {
+        tour::say_and_run(session, &format!("DROP TABLE bench.{}", table.name())).await?;
+    }
+    forget_peaks(state)?;
+    let restore = format!(
+        "RESTORE SNAPSHOT bench.{label} FROM bench_repo \
+         PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", \"replication_num\" = \"1\", \
+         \"force_download\" = \"true\")"
+    );
+    figures.restore.push(timed(session, &restore, "SHOW RESTORE FROM bench").await?);
+    remember_peaks(state, &format!("restore, {label}"), &mut figures.memory);
+    Ok(())
+}
+
+/// From the statement to the end of its job.
+async fn timed(session: &mut Session, statement: &str, show: &str) -> Result<Duration> {
+    let begun = Instant::now();
+    tour::say_and_run(session, statement).await?;
+    job::follow(session, show, statement.split(' ').next().unwrap_or("job")).await?;
+    Ok(begun.elapsed())
+}
+
+async fn empty_table(session: &mut Session) -> Result<Vec<Duration>> {
+    let create = "CREATE TABLE bench.empty_table (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1 \
+                  PROPERTIES (\"replication_num\" = \"1\")";
+    tour::say_and_run(session, create).await?;
+    let mut times = Vec::new();
+    for round in 0..EMPTY_ROUNDS {
+        let backup = format!("BACKUP SNAPSHOT bench.empty_{round} TO bench_repo ON (empty_table)");
+        times.push(timed(session, &backup, "SHOW BACKUP FROM bench").await?);
+    }
+    Ok(times)
+}
+
+/// BACKUP, wait, RESTORE under another name, wait: what an operator waits for when there is next to nothing to move.
+async fn small_table(session: &mut Session) -> Result<Vec<Duration>> {
+    let create = "CREATE TABLE bench.small_table (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1 \
+                  PROPERTIES (\"replication_num\" = \"1\")";
+    tour::say_and_run(session, create).await?;
+    tour::say_and_run(session, "INSERT INTO bench.small_table VALUES (1), (2), (3)").await?;
+    let mut times = Vec::new();
+    for round in 0..EMPTY_ROUNDS {
+        let backup = format!("BACKUP SNAPSHOT bench.small_{round} TO bench_repo ON (small_table)");
+        let mut took = timed(session, &backup, "SHOW BACKUP FROM bench").await?;
+        let show = format!("SHOW SNAPSHOT ON bench_repo WHERE SNAPSHOT = \"small_{round}\"");
+        let rows = session.query(&show).await?;
+        let timestamp = rows.first().map(|row| row.get("Timestamp").to_owned()).unwrap_or_default();
+        let restore = format!(
+            "RESTORE SNAPSHOT bench.small_{round} FROM bench_repo ON (small_table AS small_{round}) \
+             PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")"
+        );
+        took += timed(session, &restore, "SHOW RESTORE FROM bench").await?;
+        times.push(took);
+    }
+    Ok(times)
+}
+
+fn remember_peaks(state: &State, during: &str, rows: &mut Vec<Vec<String>>) {
+    for node in &state.processes {
+        let peak = node.process.map_or(0, |process| process.memory("VmHWM"));
+        rows.push(vec![node.name.clone(), during.to_owned(), mebibytes(peak)]);
+    }
+}
+
+impl Figures {
+    fn json(&self) -> serde_json::Value {
+        let seconds = |times: &[Duration]| times.iter().map(Duration::as_secs_f64).collect::<Vec<_>>();
+        serde_json::json!({
+            "bytes": self.bytes,
+            "files": self.files,
+            "seconds": {
+                "cp": seconds(&self.copy),
+                "backup": seconds(&self.backup),
+                "restore": seconds(&self.restore),
+                "backup_of_an_empty_table": seconds(&self.empty),
+                "backup_and_restore_of_three_rows": seconds(&self.small),
+            },
+        })
+    }
+}
+
+fn print(figures: &Figures) {
+    let small = [
+        vec!["BACKUP, empty table".to_owned(), seconds(&figures.empty), String::new(), String::new()],
+        vec!["BACKUP and RESTORE, 3 rows".to_owned(), seconds(&figures.small), String::new(), String::new()],
+    ];
+    if figures.files == 0 {
+        return screen::line(&format!("\n{}", screen::table(&["what", "seconds"], &small)));
+    }
+    let rate = |bytes: u64, took: Duration| bytes as f64 / 1e6 / took.as_secs_f64().max(1e-9);
+    let copy = rate(figures.bytes, median(&figures.copy));
+    let mut rows = Vec::new();
+    for (what, times) in [("cp -r and sync", &figures.copy), ("BACKUP", &figures.backup), ("RESTORE", &figures.restore)]
+    {
+        let rate = rate(figures.bytes, median(times));
+        let share = format!("{:.0} %", rate / copy * 100.0);
+        rows.push(vec![what.to_owned(), seconds(times), format!("{rate:.0} MB/s"), share]);
+    }
+    let (bytes, took) = figures.sink;
+    rows.push(vec![
+        "broker -> null".to_owned(),
+        seconds(&[took]),
+        format!("{:.0} MB/s", rate(bytes, took)),
+        String::new(),
+    ]);
+    rows.extend(small);
+    screen::line(&format!("\n{} files, {:.1} MB, one replica each", figures.files, figures.bytes as f64 / 1e6));
+    screen::line(&screen::table(&["what", "seconds", "median rate", "of cp"], &rows));
+    screen::line(&format!("\n{}", screen::table(&["process", "during", "peak memory"], &figures.memory)));
+}

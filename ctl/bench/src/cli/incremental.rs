@@ -1,0 +1,112 @@
+//! The options of `bench incremental`.
+
+use super::{Size, StorageArgs};
+use clap::{Args, ValueEnum, value_parser};
+use std::path::PathBuf;
+
+/// One workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Scenario {
+    /// Repository size and restore time of a table with three replicas that grows 1% between backups.
+    Growth,
+    /// Bytes and time of a backup with 1% new rows.
+    OnePercent,
+    /// Files read and packs written when nothing changed.
+    Unchanged,
+    /// Repository size under retention when each run overwrites 5% of a UNIQUE KEY table.
+    Overwrite,
+    /// Requests and time as snapshots accumulate.
+    Many,
+    /// Repository bytes that a restore with three replicas reads, and a rollback of a 1% load.
+    Restore,
+}
+
+/// `bench incremental`.
+#[derive(Debug, Args)]
+pub(crate) struct IncrementalArgs {
+    /// Directory for each scenario's cluster; created and removed by this run.
+    #[arg(long)]
+    pub(crate) dir: PathBuf,
+    #[command(flatten)]
+    pub(crate) storage: StorageArgs,
+    /// Scenarios to run, separated by commas.
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["growth", "one-percent", "unchanged", "overwrite", "many", "restore"])]
+    pub(crate) scenarios: Vec<Scenario>,
+    /// Also back up one backend's data directory with this tool; for local and S3 locations.
+    #[arg(long, value_delimiter = ',', value_parser = ["restic"])]
+    pub(crate) peers: Vec<String>,
+    /// A directory to search for it before PATH. May be repeated.
+    #[arg(long)]
+    pub(crate) peers_dir: Vec<PathBuf>,
+    /// growth: approximate initial size of one replica of the table.
+    #[arg(long, default_value = "256MiB", value_parser = table_size)]
+    pub(crate) growth_size: Size,
+    /// growth: number of backups.
+    #[arg(long, default_value_t = 30, value_parser = value_parser!(u32).range(2..=1_000))]
+    pub(crate) growth_backups: u32,
+    /// growth: loads between two backups.
+    #[arg(long, default_value_t = 4, value_parser = value_parser!(u64).range(1..=100))]
+    pub(crate) growth_loads: u64,
+    /// one-percent: approximate size of the table.
+    #[arg(long, default_value = "2GiB", value_parser = table_size)]
+    pub(crate) one_percent_size: Size,
+    /// unchanged: number of tablets; above 100, rounded up to a multiple of 100.
+    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=100_000))]
+    pub(crate) tablets: u32,
+    /// overwrite: approximate size of the table.
+    #[arg(long, default_value = "64MiB", value_parser = table_size)]
+    pub(crate) overwrite_size: Size,
+    /// overwrite: runs of the schedule.
+    #[arg(long, default_value_t = 100, value_parser = value_parser!(u64).range(2..=10_000))]
+    pub(crate) overwrite_runs: u64,
+    /// many: snapshots at the second measurement; the first is at a tenth of them.
+    #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(20..=100_000))]
+    pub(crate) snapshots: u32,
+    /// restore: approximate size of one replica of the table.
+    #[arg(long, default_value = "256MiB", value_parser = table_size)]
+    pub(crate) restore_size: Size,
+    /// Tablets of the table in growth, one-percent, overwrite and restore.
+    #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(1..=1_000))]
+    pub(crate) buckets: u32,
+    /// Repetitions of each timed comparison; medians count.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
+    pub(crate) rounds: u32,
+    /// Seconds that one job or one call of restic may take.
+    #[arg(long, default_value_t = 600, value_parser = value_parser!(u64).range(1..=86_400))]
+    pub(crate) limit: u64,
+    /// First of a run of consecutive ports; without it the standard ports.
+    #[arg(long)]
+    pub(crate) port_base: Option<u16>,
+}
+
+pub(super) fn table_size(text: &str) -> Result<Size, String> {
+    let size: Size = text.parse()?;
+    if ((1_u64 << 20)..=(64_u64 << 30)).contains(&size.0) { Ok(size) } else { Err("use 1MiB to 64GiB".to_owned()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{BenchArgs, BenchCommand};
+    use super::*;
+    use clap::Parser;
+
+    fn parse(options: &str) -> Option<IncrementalArgs> {
+        let line = format!("bench incremental --dir /d --location file:///r {options}");
+        let bench = BenchArgs::try_parse_from(line.split_whitespace()).ok()?;
+        let BenchCommand::Incremental(args) = bench.other? else { return None };
+        Some(args)
+    }
+
+    #[test]
+    fn all_scenarios_run_unless_some_are_selected() {
+        assert_eq!(parse("").unwrap().scenarios, Scenario::value_variants());
+        assert_eq!(parse("--scenarios many,one-percent").unwrap().scenarios, [Scenario::Many, Scenario::OnePercent]);
+    }
+
+    #[test]
+    fn unusable_options_are_refused() {
+        for options in ["--scenarios x", "--peers rclone", "--growth-size 0", "--snapshots 19", "--growth-loads 0"] {
+            assert!(parse(options).is_none(), "{options}");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Measurement rules that the benchmarks of backups share.
+
+use coffer_ctl::cluster::state::{Home, Node, Role, State};
+use coffer_ctl::sql::{Row, Session};
+use coffer_proto::v1::StorageSpec;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, Result};
+use coffer_store::{LocalAccess, Store};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::process::Command;
+
+/// Seconds that a cluster may take to start.
+pub(crate) const UP_TIMEOUT_S: u64 = 120;
+/// A job is polled every 2% of its age, within these bounds. Polls take CPU time from the job.
+const POLL_MIN: Duration = Duration::from_millis(4);
+const POLL_MAX: Duration = Duration::from_millis(200);
+const MAX_MEMORY_SAMPLES: u32 = 15;
+const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+/// Memory is stable when it shrinks by less than this between two samples.
+const STABLE_MEMORY_BYTES: u64 = 8 << 20;
+
+/// The bound of a figure.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Wanted {
+    AtMost(f64),
+    AtLeast(f64),
+}
+
+impl Wanted {
+    pub(crate) fn holds(self, ratio: f64) -> bool {
+        match self {
+            Wanted::AtMost(bound) => ratio <= bound,
+            Wanted::AtLeast(bound) => ratio >= bound,
+        }
+    }
+
+    pub(crate) fn shown(self) -> String {
+        match self {
+            Wanted::AtMost(bound) => format!("at most {bound}"),
+            Wanted::AtLeast(bound) => format!("at least {bound}"),
+        }
+    }
+}
+
+/// Bytes of memory that a process may use during a job.
+pub(crate) fn memory_limit(blobs: u64) -> u64 {
+    (256 << 20) + 64 * blobs
+}
+
+/// The directories that processes must be allowed to use for this location.
+pub(crate) fn local_roots(location: &str) -> Vec<PathBuf> {
+    location.strip_prefix("file://").map(PathBuf::from).into_iter().collect()
+}
+
+/// Open a location without a broker.
+pub(crate) fn open_store(location: &str, properties: &[(String, String)]) -> Result<Arc<dyn Store>> {
+    let properties = properties.iter().cloned().collect();
+    let spec = StorageSpec { location: location.to_owned(), properties, ..StorageSpec::default() };
+    coffer_store::open(&spec, &LocalAccess { roots: local_roots(location), ..LocalAccess::default() })
+}
+
+/// The first process with this role.
+pub(crate) fn first(state: &State, role: Role) -> Result<&Node> {
+    state.of_role(role).next().ok_or_else(|| Error::bug(format!("the cluster has no {}", role.name())))
+}
+
+/// The first backend's tablet directory.
+pub(crate) fn data_dir(home: &Home, state: &State) -> Result<PathBuf> {
+    Ok(home.data(&first(state, Role::Backend)?.name).join("data"))
+}
+
+/// Poll `show` until its last job is in one of the states `ends`; returns that row.
+pub(crate) async fn wait_for_job(session: &mut Session, show: &str, ends: &[&str], limit: Duration) -> Result<Row> {
+    let begun = Instant::now();
+    loop {
+        let row = session.query_now(show).await?.pop();
+        let row = row.ok_or_else(|| Error::not_found(format!("{show}: no job")))?;
+        let state = row.get("State");
+        if ends.contains(&state) {
+            return Ok(row);
+        }
+        if state == "CANCELLED" {
+            return Err(Error::cancelled(format!("{show}: the job was cancelled: {}", row.get("Status"))));
+        }
+        if begun.elapsed() > limit {
+            let text = format!("{show}: {state} after {} s (--limit): {}", limit.as_secs(), row.get("TaskErrMsg"));
+            return Err(Error::timeout(text));
+        }
+        tokio::time::sleep((begun.elapsed() / 50).clamp(POLL_MIN, POLL_MAX)).await;
+    }
+}
+
+/// Wait until the processes stop releasing a load's memory, so that less of it counts against the next job.
+pub(crate) async fn wait_for_stable_memory(state: &State) {
+    let mut before = u64::MAX;
+    for _ in 0..MAX_MEMORY_SAMPLES {
+        let now: u64 =
+            state.processes.iter().filter_map(|node| node.process).map(|process| process.memory("VmRSS")).sum();
+        if now.saturating_add(STABLE_MEMORY_BYTES) > before {
+            return;
+        }
+        before = now;
+        tokio::time::sleep(MEMORY_SAMPLE_INTERVAL).await;
+    }
+}
+
+/// Flush earlier writes, so that the next measurement does not pay for them.
+pub(crate) async fn settle() -> Result<()> {
+    run("sync", &[]).await
+}
+
+pub(crate) fn forget_peaks(state: &State) -> Result<()> {
+    state.processes.iter().filter_map(|node| node.process).try_for_each(|process| process.forget_peak())
+}
+
+pub(crate) fn mebibytes(bytes: u64) -> String {
+    format!("{:.0} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+pub(crate) fn median(times: &[Duration]) -> Duration {
+    let mut sorted = times.to_vec();
+    sorted.sort();
+    sorted.get(sorted.len() / 2).copied().unwrap_or_default()
+}
+
+pub(crate) fn seconds(times: &[Duration]) -> String {
+    times.iter().map(|time| format!("{:.2}", time.as_secs_f64())).collect::<Vec<_>>().join(" ")
+}
+
+/// Run a system program.
+pub(crate) async fn run(program: &str, arguments: &[&Path]) -> Result<()> {
+    let status = Command::new(program).args(arguments).stdin(Stdio::null()).status().await;
+    let status = status.context(|| format!("run {program}"))?;
+    if status.success() { Ok(()) } else { Err(Error::unavailable(format!("{program} ended with {status}"))) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_median_is_in_the_middle() {
+        let times = [3, 1, 2].map(Duration::from_secs);
+        assert_eq!(median(&times), Duration::from_secs(2));
+        assert_eq!(median(&[]), Duration::ZERO);
+        assert_eq!(seconds(&times[..2]), "3.00 1.00");
+    }
+}

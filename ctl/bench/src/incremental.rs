@@ -1,0 +1,87 @@
+//! Benchmarks of incremental backups. Each scenario gets a new cluster with one broker, and prints its figures as it goes.
+//!
+//! Sizes come from listing the storage, and request counts from the broker. A missed target is printed and does not fail the
+//! command; a failed job or a restore with wrong rows does.
+
+mod data;
+mod growth;
+mod many;
+mod observe;
+mod one_percent;
+mod overwrite;
+mod restore;
+mod stage;
+mod unchanged;
+
+use crate::cli::{IncrementalArgs, Scenario};
+use crate::common;
+use crate::restic::Restic;
+use crate::store::peers;
+use coffer_ctl::UpArgs;
+use coffer_ctl::{cluster, interrupt, screen};
+use coffer_stdx::Result;
+use stage::Stage;
+use std::time::Instant;
+
+/// Run the selected scenarios.
+pub(crate) async fn run(args: &IncrementalArgs) -> Result<()> {
+    let place = peers::Place {
+        location: &args.storage.location,
+        properties: &args.storage.properties,
+        peers_dir: &args.peers_dir,
+    };
+    let peers = peers::find(&args.peers, &place)?;
+    for scenario in &args.scenarios {
+        let begun = Instant::now();
+        in_new_cluster(args, *scenario, peers.first()).await?;
+        screen::line(&format!("the scenario took {:.0} s", begun.elapsed().as_secs_f64()));
+    }
+    Ok(())
+}
+
+async fn in_new_cluster(args: &IncrementalArgs, scenario: Scenario, peer: Option<&peers::Peer>) -> Result<()> {
+    let up = UpArgs {
+        dir: args.dir.clone(),
+        frontends: 1,
+        // Every backend holds every tablet, so restic sees the whole table in one data directory.
+        backends: if matches!(scenario, Scenario::Growth | Scenario::Restore) { 3 } else { 1 },
+        brokers: 1,
+        port_base: args.port_base,
+        repos: common::local_roots(&args.storage.location),
+        timeout: common::UP_TIMEOUT_S,
+    };
+    // Compaction would change the files between the backups that these scenarios compare.
+    let without_compaction = matches!(scenario, Scenario::OnePercent | Scenario::Unchanged);
+    let store = common::open_store(&args.storage.location, &args.storage.properties)?;
+    let folder = format!("bench-incremental-{}-{}", coffer_ctl::client::seconds_now(), std::process::id());
+    let (home, state) = cluster::create(&up, without_compaction).await?;
+    let measured = interrupt::unless(async {
+        let mut stage = Stage::prepare(args, &home, &state, &*store, &folder).await?;
+        measure(&mut stage, scenario, peer).await
+    })
+    .await;
+    // Stop the cluster first: an interrupted job may still be writing.
+    let destroyed = cluster::destroy(&home, &state).await;
+    let removed = store.delete(&folder, true).await;
+    measured.and(destroyed).and(removed)
+}
+
+async fn measure(stage: &mut Stage<'_>, scenario: Scenario, peer: Option<&peers::Peer>) -> Result<()> {
+    let restic = match peer {
+        Some(peer) if scenario != Scenario::Many => {
+            let source = common::data_dir(stage.home, stage.state)?;
+            Some(Restic::init(peer, stage.folder, source, stage.home, stage.limit()).await?)
+        }
+        _ => None,
+    };
+    match scenario {
+        Scenario::Growth => growth::measure(stage, restic.as_ref()).await?,
+        Scenario::OnePercent => one_percent::measure(stage, restic.as_ref()).await?,
+        Scenario::Unchanged => unchanged::measure(stage, restic.as_ref()).await?,
+        Scenario::Overwrite => overwrite::measure(stage, restic.as_ref()).await?,
+        Scenario::Many => many::measure(stage).await?,
+        Scenario::Restore => restore::measure(stage, restic.as_ref()).await?,
+    }
+    stage.peaks.print();
+    Ok(())
+}

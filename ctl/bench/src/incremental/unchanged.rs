@@ -1,0 +1,75 @@
+//! A backup of many unchanged tablets must read no data file and write no pack.
+//!
+//! Reads are detected by access times, which are reset before each backup so that `relatime` updates them. The first backup
+//! reads every file and so shows whether the file system records reads.
+
+use super::data;
+use super::observe::usage;
+use super::stage::{CHAIN, Stage};
+use crate::common::{self, Wanted};
+use crate::files::Files;
+use crate::report;
+use crate::restic::{RESTIC, Restic};
+use crate::rows::ROWS_PER_TABLET;
+use coffer_ctl::client::progress;
+use coffer_stdx::Result;
+use coffer_stdx::error::Context;
+use std::fs::{File, FileTimes};
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+
+const MAX_BUCKETS: u32 = 100;
+
+pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) -> Result<()> {
+    let buckets = stage.args.tablets.min(MAX_BUCKETS);
+    let partitions = stage.args.tablets.div_ceil(buckets);
+    progress::chapter(&format!("unchanged: {} tablets, 1 replica", partitions * buckets));
+    data::create(stage, "DUPLICATE", partitions, buckets).await?;
+    data::append(stage, partitions, ROWS_PER_TABLET * u64::from(buckets)).await?;
+    common::wait_for_stable_memory(stage.state).await;
+    let mut files = Files::find(&[common::data_dir(stage.home, stage.state)?])?.paths;
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "parquet"));
+
+    reset_access_times(&files).await?;
+    report::times("first BACKUP", &[stage.incremental("run_1").await?]);
+    let (read, before) = (count_read(&files)?, usage(stage, CHAIN).await?);
+    report::figure("first BACKUP, data files read", &format!("{read} of {}", files.len()));
+    report::figure("first BACKUP, packs written", &before.packs.to_string());
+
+    reset_access_times(&files).await?;
+    report::times("second BACKUP", &[stage.incremental("run_2").await?]);
+    let after = usage(stage, CHAIN).await?;
+    report::size("second BACKUP, added to the repository", after.bytes.saturating_sub(before.bytes));
+    report::target("second BACKUP, packs written", after.packs.abs_diff(before.packs) as f64, Wanted::AtMost(0.0));
+    if read > 0 && read == files.len() {
+        report::target("second BACKUP, data files read", count_read(&files)? as f64, Wanted::AtMost(0.0));
+    } else {
+        report::figure("second BACKUP, data files read", "NOT MEASURED: put --dir on a file system with access times");
+    }
+
+    if let Some(restic) = restic {
+        report::times("restic, first backup", &[restic.backup().await?]);
+        let before = usage(stage, RESTIC).await?.bytes;
+        common::settle().await?;
+        report::times("restic, second backup", &[restic.backup().await?]);
+        report::size("restic, added to the repository", usage(stage, RESTIC).await?.bytes.saturating_sub(before));
+    }
+    Ok(())
+}
+
+async fn reset_access_times(files: &[PathBuf]) -> Result<()> {
+    for path in files {
+        let reset = File::open(path).and_then(|file| file.set_times(FileTimes::new().set_accessed(UNIX_EPOCH)));
+        reset.context(|| format!("reset the access time of {}", path.display()))?;
+    }
+    common::settle().await
+}
+
+fn count_read(files: &[PathBuf]) -> Result<usize> {
+    let mut count = 0;
+    for path in files {
+        let accessed = std::fs::metadata(path).and_then(|metadata| metadata.accessed());
+        count += usize::from(accessed.context(|| format!("read the access time of {}", path.display()))? != UNIX_EPOCH);
+    }
+    Ok(count)
+}

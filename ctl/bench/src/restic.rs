@@ -1,0 +1,76 @@
+//! restic on one backend's tablet directory, with its cache on and without compressing Parquet again.
+
+use crate::common;
+use crate::store::peers::Peer;
+use coffer_ctl::cluster::state::Home;
+use coffer_ctl::screen;
+use coffer_stdx::{Error, ErrorKind, Result, fsx};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// The folder of restic's repository.
+pub(crate) const RESTIC: &str = "restic";
+
+pub(crate) struct Restic<'a> {
+    peer: &'a Peer,
+    repository: String,
+    source: PathBuf,
+    /// Holds the cache and restored files; removed with the cluster.
+    scratch: PathBuf,
+    limit: Duration,
+}
+
+impl<'a> Restic<'a> {
+    /// Create an empty repository in `folder`, for backups of `source`.
+    pub(crate) async fn init(
+        peer: &'a Peer,
+        folder: &str,
+        source: PathBuf,
+        home: &Home,
+        limit: Duration,
+    ) -> Result<Restic<'a>> {
+        let folder = format!("{folder}/{RESTIC}");
+        peer.prepare(&folder).await?;
+        Ok(Restic { peer, repository: peer.remote(&folder), source, scratch: home.repos().join(RESTIC), limit })
+    }
+
+    pub(crate) async fn backup(&self) -> Result<Duration> {
+        // The hard links of a BACKUP change ctime, which would make restic read every file again.
+        self.call(&["backup", "--compression", "off", "--ignore-ctime", "."]).await
+    }
+
+    /// An untimed backup with one retry, because restic fails when compaction removes a file that it has listed.
+    pub(crate) async fn backup_during_compaction(&self) -> Result<()> {
+        match self.backup().await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
+                screen::complain(&format!("{error}; retrying"));
+                self.backup().await.map(|_| ())
+            }
+            other => other.map(|_| ()),
+        }
+    }
+
+    /// Restore the newest snapshot and remove the files again.
+    pub(crate) async fn restore(&self) -> Result<Duration> {
+        let target = self.scratch.join("restored");
+        common::settle().await?;
+        let took = self.call(&["restore", "latest", "--target", target.display().to_string().as_str()]).await?;
+        fsx::remove(&target)?;
+        Ok(took)
+    }
+
+    /// Read and check every byte of the repository.
+    pub(crate) async fn check(&self) -> Result<Duration> {
+        self.call(&["check", "--read-data"]).await
+    }
+
+    async fn call(&self, command: &[&str]) -> Result<Duration> {
+        let cache = self.scratch.join("cache").display().to_string();
+        let options = ["-r", self.repository.as_str(), "--cache-dir", cache.as_str(), "--quiet"];
+        let arguments = options.iter().chain(command).map(|word| (*word).to_owned()).collect();
+        let begun = Instant::now();
+        let ended = tokio::time::timeout(self.limit, self.peer.execute(arguments, &self.source)).await;
+        ended.map_err(|_| Error::timeout(format!("restic took over {} s; raise --limit", self.limit.as_secs())))??;
+        Ok(begun.elapsed())
+    }
+}

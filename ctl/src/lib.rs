@@ -1,0 +1,112 @@
+//! cofferctl: parse the command line, run one command, turn its outcome into an exit code.
+//!
+//! Exit codes: 0 done, 1 it failed (or a check found a problem), 2 the request itself is wrong (usage, a taken port, no such
+//! cluster, a migration that cannot be), 3 a migration is done but its source went on, or an import refused some tables, 4 a
+//! repository is damaged, 5 its passphrase or key file is missing or wrong.
+//!
+//! This is a library only so that `coffer-bench` can share its local clusters, SQL sessions and TPC-H tables.
+
+mod certs;
+mod cli;
+pub mod client;
+pub mod cluster;
+pub mod completion;
+mod doctor;
+pub mod http;
+mod import;
+pub mod interrupt;
+mod jobs;
+mod migrate;
+mod repository;
+pub mod screen;
+mod secret;
+pub mod sql;
+pub mod tour;
+mod url;
+
+pub use cli::{Output, UpArgs, key_value};
+
+use clap::{Parser, ValueEnum};
+use cluster::process::find_program;
+use coffer_stdx::error::Context;
+use coffer_stdx::{Error, ErrorKind, Result};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+
+const BENCH_PROGRAM: &str = "coffer-bench";
+
+/// Runs cofferctl with the arguments of this process.
+pub fn run_cofferctl() -> ExitCode {
+    match cli::Cli::parse().command {
+        cli::Command::Run { program } => report(cluster::detach::become_program(&program).map(|()| ExitCode::SUCCESS)),
+        command => run_to_exit(run(command)),
+    }
+}
+
+/// Runs a command on a new runtime, prints its error if it fails, and returns the exit code.
+pub fn run_to_exit(command: impl Future<Output = Result<ExitCode>>) -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return report(Err(Error::from(error))),
+    };
+    let outcome = runtime.block_on(command);
+    runtime.shutdown_background();
+    report(outcome)
+}
+
+/// Runs the hidden command that `coffer-bench` was started with, if any: `__run -- PROGRAM...` starts a process of a local
+/// cluster, and `__completion SHELL` prints cofferctl's completions with `bench` as the definition of that subcommand.
+pub fn run_internal_command(bench: fn() -> clap::Command) -> Option<ExitCode> {
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    match &arguments[..] {
+        [command, _, program @ ..] if command == "__run" => {
+            Some(report(cluster::detach::become_program(program).map(|()| ExitCode::SUCCESS)))
+        }
+        [command, shell] if command == "__completion" => {
+            screen::line(&completion::script(ValueEnum::from_str(shell, false).ok()?, Some(bench())));
+            Some(ExitCode::SUCCESS)
+        }
+        _ => None,
+    }
+}
+
+/// Replaces this process with `command`, which thus receives its signals and sets its exit code. Returns only on failure.
+fn exec(command: &mut Command) -> Result<()> {
+    Err(command.exec()).context(|| format!("run {}", command.get_program().display()))
+}
+
+async fn run(command: cli::Command) -> Result<ExitCode> {
+    match command {
+        cli::Command::Backup(args) => return jobs::with_json_error(&args.job, jobs::backup(&args).await),
+        cli::Command::Restore(args) => return jobs::with_json_error(&args.job, jobs::restore(&args).await),
+        cli::Command::Verify(args) => return jobs::with_json_error(&args.job, jobs::verify(&args).await),
+        cli::Command::Cluster(command) => cluster::run(command).await?,
+        cli::Command::Bench { arguments } => exec(Command::new(find_program(BENCH_PROGRAM)?).args(arguments))?,
+        cli::Command::Tour(args) => tour::run(&args).await?,
+        cli::Command::Doctor(args) => return doctor::run(&args).await,
+        cli::Command::Migrate(args) => return migrate::run(&args).await,
+        cli::Command::Import(args) => return import::run(&args).await,
+        cli::Command::Repository(command) => return Ok(repository::run(&command).await),
+        cli::Command::Completion(args) => match find_program(BENCH_PROGRAM) {
+            // Only that program knows the options of the benchmarks.
+            Ok(bench) => exec(Command::new(bench).args(["__completion", &args.shell.to_string()]))?,
+            Err(_) => screen::line(&completion::script(args.shell, None)),
+        },
+        cli::Command::Secret(command) => secret::run(&command)?,
+        cli::Command::Certs(args) => certs::run(&args)?,
+        cli::Command::Run { program } => cluster::detach::become_program(&program)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn report(outcome: Result<ExitCode>) -> ExitCode {
+    let error = match outcome {
+        Ok(code) => return code,
+        Err(error) => error,
+    };
+    screen::complain(&format!("cofferctl: {error}"));
+    match error.kind() {
+        ErrorKind::Invalid | ErrorKind::NotSupported => ExitCode::from(2),
+        _ => ExitCode::FAILURE,
+    }
+}
