@@ -3,10 +3,11 @@
 
 use clap::Parser;
 use coffer_fe::arguments::Arguments;
-use coffer_fe::config::Config;
 use coffer_fe::exec::variables::SERVER_VERSION;
 use coffer_fe::node::Node;
-use coffer_fe::{query, tools};
+use coffer_fe::tools;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_query as query;
 use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::{Error, ErrorKind, Result, telemetry};
 use std::process::ExitCode;
@@ -33,7 +34,7 @@ fn serve(config: Config) -> Result<()> {
     telemetry::start(&config.log);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
-        .thread_stack_size(coffer_fe::limits::THREAD_STACK_BYTES)
+        .thread_stack_size(coffer_fe_meta::limits::THREAD_STACK_BYTES)
         .build()?;
     let shutdown = Shutdown::new();
     let ended = runtime.block_on(async {

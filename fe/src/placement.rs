@@ -8,32 +8,12 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::colocate;
-use coffer_fe_schema::placement::{Candidate, Places, too_few};
-use coffer_proto::ids::BackendId;
+use coffer_fe_schema::placement::{Places, too_few};
 use coffer_table::KeyRange;
-use std::collections::BTreeMap;
 
 /// The backends that are alive and stay, with the replicas the catalog gives them.
 pub(crate) fn living(backends: &Backends, state: &State) -> Places {
-    let staying = state.backends.values().filter(|backend| !backend.decommissioned);
-    let mut counts: BTreeMap<BackendId, u64> =
-        staying.filter(|backend| backends.alive(backend.id)).map(|backend| (backend.id, 0)).collect();
-    let tables = state.databases.values().flat_map(|database| database.tables.values());
-    for (_, tablet) in tables.flat_map(Table::tablets) {
-        for backend in &tablet.replicas {
-            if let Some(count) = counts.get_mut(backend) {
-                *count += 1;
-            }
-        }
-    }
-    let candidate = |(backend, tablets): (BackendId, u64)| {
-        let host = state.backends.get(&backend).map_or("", |known| known.host.as_str());
-        let disks = backends.status(backend).unwrap_or_default().disks;
-        let (total_bytes, available_bytes) =
-            disks.iter().fold((0, 0), |sum, disk| (sum.0 + disk.total_bytes, sum.1 + disk.available_bytes));
-        Candidate { backend, host, tablets, total_bytes, available_bytes }
-    };
-    Places::among(&counts.into_iter().map(candidate).collect::<Vec<_>>())
+    Places::living(state, |backend| backends.disk_space(backend))
 }
 
 /// Refuse a partition with no bucket, or with too many.

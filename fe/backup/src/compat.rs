@@ -8,3 +8,40 @@ pub use crate::job::{action, cluster_status, runtime_state, verify_state};
 pub use crate::job::{cluster_status as facts, runtime_state as memory};
 #[deprecated(note = "moved to `status`")]
 pub use crate::status::{coverage, progress};
+
+/// Re-exported by `schedule::statement`.
+pub(crate) mod in_statement {
+    use coffer_fe_meta::catalog::name::ObjectName;
+    use coffer_fe_meta::catalog::schedule::Schedule;
+    use coffer_fe_meta::state::State;
+    use coffer_fe_sql::ast::{Backup, Properties};
+    use coffer_stdx::Result;
+
+    /// The BACKUP statement that equals a schedule's run, or `None` if the database is skipped.
+    #[deprecated(note = "schedules submit a `submit::backup::BackupRequest`")]
+    pub fn backup(
+        state: &State,
+        schedule: &Schedule,
+        database: &str,
+        now_ms: u64,
+        nonce: u32,
+    ) -> Result<Option<Backup>> {
+        const UNSET: u64 = 0;
+        let request = crate::schedule::statement::request(state, schedule, database, now_ms, nonce, UNSET)?;
+        Ok(request.map(|request| {
+            let kind = if request.options.incremental { "incremental" } else { "full" };
+            let mut properties = Properties::from([("type".to_owned(), kind.to_owned())]);
+            if request.options.timeout_s != UNSET {
+                properties.insert("timeout".to_owned(), request.options.timeout_s.to_string());
+            }
+            let label = ObjectName { database: request.database, name: request.label };
+            Backup { label, repository: request.repository, objects: request.objects, properties }
+        }))
+    }
+}
+
+/// Re-exported by `submit::restore::plan`.
+pub(crate) mod in_plan {
+    #[deprecated(note = "moved to `submit::restore::sizes`")]
+    pub use crate::submit::restore::sizes::replicas_with_files;
+}

@@ -1,16 +1,19 @@
-//! Backup, restore and verify jobs on the leader.
+//! Backup, restore and verify jobs on the leader, the schedules that start them, and the operations on repositories.
 //!
 //! A job is its record in the replicated state; everything else here can be lost. [`backup`] and [`restore`] decide what
 //! to do next from the record, a [`job::runtime_state`] and [`job::cluster_status`] (pure); `scheduler::driver` asks them after every event and carries out
 //! the answer, `scheduler::runner` does the tasks. Each state is a log entry of its own before its tasks run; every task may be
 //! repeated; a late driver's proposal names the state it was made in and is refused when that has passed.
 //!
-//! Modules, bottom to top: `job` | `backup`, `restore`, `global` | `submit` | `schedule` | `verify`, `status` | `scheduler`.
+//! Modules, bottom to top: `job` | `context`, `backup`, `restore` | `repository` | `submit` | `global` | `schedule` |
+//! `verify`, `status` | `scheduler`.
 
 pub mod backup;
 mod compat;
+mod context;
 pub mod global;
 pub mod job;
+pub mod repository;
 pub mod restore;
 #[cfg(test)]
 mod scale_tests;
@@ -23,6 +26,7 @@ pub mod submit;
 pub mod verify;
 
 pub use compat::*;
+pub use context::Context;
 pub use job::lease::remover;
 pub use status::last_jobs::{LastJobs, last_jobs};
 pub use status::progress::{JobProgress, TaskProgress};
@@ -32,8 +36,7 @@ use coffer_fe_cluster::config::Config;
 use coffer_fe_raft::Meta;
 use coffer_proto::ids::JobId;
 use coffer_stdx::shutdown::Shutdown;
-use scheduler::manifest_index::Contents;
-use scheduler::runner::{LeaseAttempts, Runner};
+use job::lease::LeaseAttempts;
 use status::progress::ProgressBoard;
 use std::sync::Arc;
 
@@ -47,23 +50,17 @@ pub struct Jobs {
 /// Drive all jobs while this frontend leads; ends with `shutdown`.
 pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
     let jobs = Jobs::default();
-    let runner = Runner {
-        meta,
-        backends,
-        config,
-        board: jobs.board.clone(),
-        lease_attempts: jobs.lease_attempts.clone(),
-        contents: Contents::default(),
-        placement: Arc::default(),
-        leasing: Arc::default(),
-        verification: Arc::default(),
-        clock: scheduler::clock::Clock::start(),
-    };
-    shutdown.spawn(scheduler::driver::supervise(runner, shutdown.clone()));
+    let context = jobs.context(meta, backends, config);
+    shutdown.spawn(scheduler::driver::supervise(context, jobs.board.clone(), shutdown.clone()));
     jobs
 }
 
 impl Jobs {
+    /// The context for backup operations on the frontend that runs these jobs.
+    pub fn context(&self, meta: Meta, backends: Backends, config: Arc<Config>) -> Context {
+        Context { meta, backends, config, lease_attempts: self.lease_attempts.clone() }
+    }
+
     /// Waits briefly for a new job to take its lease, so that other clusters see a job once it is acknowledged.
     pub async fn wait_for_lease(&self, job: JobId) {
         self.lease_attempts.wait(job).await;

@@ -2,9 +2,11 @@
 //! frontend configuration and the keyring that encrypts repository credentials.
 
 pub mod backends;
+mod compat;
 pub mod config;
 pub mod key_management;
 pub mod keyring;
 pub mod protection;
 pub mod replica;
+pub mod repositories;
 pub mod timeouts;

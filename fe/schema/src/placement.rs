@@ -5,8 +5,10 @@
 //! disks fill up together; of those that are equal, the one with the fewest tablets for its free bytes is first, so that small
 //! tables spread too, and then the one that was chosen longest ago. Backends that are nearly full come last.
 
+use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Placement;
 use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
 use coffer_proto::ids::BackendId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -63,6 +65,22 @@ pub struct Places {
 }
 
 impl Places {
+    /// The backends that are alive and not decommissioned. `disk_space` gives the total and available bytes of a live one.
+    pub fn living(state: &State, disk_space: impl Fn(BackendId) -> Option<(u64, u64)>) -> Places {
+        let mut candidates = BTreeMap::new();
+        for known in state.backends.values().filter(|backend| !backend.decommissioned) {
+            let Some((total_bytes, available_bytes)) = disk_space(known.id) else { continue };
+            let candidate =
+                Candidate { backend: known.id, host: &known.host, tablets: 0, total_bytes, available_bytes };
+            candidates.insert(known.id, candidate);
+        }
+        let tables = state.databases.values().flat_map(|database| database.tables.values());
+        for backend in tables.flat_map(Table::tablets).flat_map(|(_, tablet)| &tablet.replicas) {
+            candidates.entry(*backend).and_modify(|candidate| candidate.tablets += 1);
+        }
+        Places::among(&candidates.into_values().collect::<Vec<_>>())
+    }
+
     /// Backends of which only the number of replicas is known.
     pub fn new(backends: impl IntoIterator<Item = (BackendId, u64)>) -> Places {
         let unknown = |(backend, tablets)| Candidate { backend, host: "", tablets, total_bytes: 0, available_bytes: 0 };

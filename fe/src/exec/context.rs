@@ -38,3 +38,10 @@ pub struct Context {
     /// When this process started, milliseconds since the epoch.
     pub started_ms: u64,
 }
+
+impl Context {
+    /// The handles that `coffer_fe_backup` works with.
+    pub(crate) fn backup(&self) -> coffer_fe_backup::Context {
+        self.jobs.context(self.meta.clone(), self.backends.clone(), Arc::clone(&self.config))
+    }
+}

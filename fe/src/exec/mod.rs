@@ -5,8 +5,8 @@
 //!
 //! Modules, bottom to top: `answer`, `session`, `processes`, `names`, `variables` |
 //! `filter`, `dynamic` | `context` | `privilege` | `account`, `settings`, `help`, `ddl`, `cluster`, `delete`, `insert`,
-//! `query`, `repository`, `backup`, `restore`, `global`, `verify`, `view`, `recycle_bin` | `show`, `purge` | `dispatch`. The scheduler of `dynamic`
-//! stands above `ddl`.
+//! `query`, `repository`, `backup`, `restore`, `global`, `verify`, `view`, `recycle_bin` | `show`, `purge`,
+//! `partition_scheduler` | `dispatch`.
 
 mod account;
 pub mod answer;
@@ -25,6 +25,7 @@ mod help_topics;
 pub mod insert;
 pub mod names;
 mod node_config;
+pub(crate) mod partition_scheduler;
 pub mod privilege;
 pub mod processes;
 pub(crate) mod purge;
@@ -42,9 +43,7 @@ pub mod variables;
 mod verify;
 mod view;
 
-pub use coffer_fe_schema::placement;
-pub use coffer_fe_schema::text;
-
+pub use crate::compat::in_exec::*;
 pub use answer::{Answer, Done, RowSet};
 pub use context::Context;
 pub use dispatch::{execute, use_database};

@@ -1,22 +1,15 @@
 //! Names that belong to the system, and addresses. The form of names is checked by the parser.
 
+pub use crate::compat::in_names::*;
+
 use coffer_fe_meta::error::{Error, Result};
 
 /// Names that are taken by the system.
 pub const INFORMATION_SCHEMA: &str = "information_schema";
-const RESERVED_DATABASES: [&str; 3] = [INFORMATION_SCHEMA, "mysql", "__internal_schema"];
 
 /// Whether a database of this name is made by the system, and read only.
 pub fn is_system_database(name: &str) -> bool {
     name.eq_ignore_ascii_case(INFORMATION_SCHEMA)
-}
-
-/// CREATE DATABASE of a name that the system has taken.
-pub fn check_not_reserved(name: &str) -> Result<()> {
-    if RESERVED_DATABASES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
-        return Err(coffer_fe_meta::error::database_exists(name));
-    }
-    Ok(())
 }
 
 /// "host:port" of ALTER SYSTEM.
@@ -37,6 +30,7 @@ pub fn host_and_port(address: &str) -> Result<(String, u16)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use coffer_fe_sql::names::check_not_reserved;
 
     #[test]
     fn reserved_names_are_refused() {

@@ -21,7 +21,7 @@ pub(super) async fn recover(context: &Context, session: &Session, recover: &Reco
     let current = session.database.as_deref();
     let entry = context.meta.view(|state| find(state, recover, current))?;
     if let (BinKind::Database, Some(name)) = (recover.kind, &recover.as_name) {
-        crate::exec::names::check_not_reserved(name)?;
+        coffer_fe_sql::names::check_not_reserved(name)?;
     }
     let plain = context.meta.view(|state| without_partitions(state, entry));
     if let Some((db, table)) = plain {
@@ -46,7 +46,7 @@ fn texts_of(state: &State, entry: u64, name: &str) -> Option<NewTexts> {
     let Dropped::Database(database) = &state.bin.get(&entry)?.what else { return None };
     let alone = state.find_database(&database.name).is_none();
     let among = |db: DbId| db == database.id || (alone && state.databases.contains_key(&db));
-    Some(coffer_fe_query::new_view_texts(state, (&database.name, name), among))
+    Some(coffer_fe_sql::view_text::new_texts(state, (&database.name, name), among))
 }
 
 /// The youngest of that name, or the one of that id.

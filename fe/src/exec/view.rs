@@ -13,8 +13,9 @@ use coffer_fe_meta::definition::{Definition, NewView};
 use coffer_fe_meta::error::{self, Error, Result, number};
 use coffer_fe_meta::limits;
 use coffer_fe_meta::state::State;
-use coffer_fe_query::{Described, view_reads};
+use coffer_fe_query::Described;
 use coffer_fe_sql::ast::{CreateView, ObjectName};
+use coffer_fe_sql::view_text;
 use coffer_proto::ids::TableId;
 use coffer_stdx::time::now_ms;
 use coffer_table::Column;
@@ -146,7 +147,7 @@ pub(super) fn show_of(state: &State, rights: &Rights<'_>, name: &ObjectName, cur
     }
     let mut set = RowSet::new(["View", "Create View"]);
     let seen = database.views.values().filter(|view| rights.sees_table(&database.name, &view.name));
-    for view in seen.filter(|view| view_reads(&view.query, &database.name, &name.name)) {
+    for view in seen.filter(|view| view_text::reads(&view.query, &database.name, &name.name)) {
         set.push([view.name.clone(), statement(view)]);
     }
     Ok(set)

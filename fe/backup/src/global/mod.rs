@@ -1,4 +1,6 @@
-//! What a global snapshot holds, and what restoring one changes. Pure.
+//! What a global snapshot holds, and what restoring one changes. Pure, except for `execute`.
+
+pub mod execute;
 
 use coffer_fe_meta::account::{AccountName, Privilege, Rights, Role, User};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
@@ -84,7 +86,8 @@ impl Content {
             content.repositories.push(SavedRepository { definition, omitted });
         }
         for schedule in state.schedules.values() {
-            let repository = crate::schedule::statement::repository_name(state, &schedule.spec);
+            let repository =
+                state.repositories.get(&schedule.spec.repository).map(|one| one.name.clone()).unwrap_or_default();
             content.schedules.push(SavedSchedule { repository, spec: schedule.spec.clone() });
         }
         Ok(content)

@@ -1,9 +1,13 @@
-//! The repository lease of a job. Pure.
+//! The repository lease of a job, and what this frontend has done with it. No I/O.
 
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
+use coffer_proto::ids::JobId;
 use coffer_repo::{Checksum, Lease, NewSnapshot, Remover, SnapshotId};
 use coffer_stdx::Result;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::sync::watch;
 
 /// Unique across clusters, including copies of one cluster, and the same under every leader. A verification takes no
 /// lease, so that it never delays retention.
@@ -34,4 +38,61 @@ pub fn remover(state: &State, now_ms: u64) -> Remover {
         now_ms,
         ended_leases: state.jobs().filter(|job| !job.is_active()).filter_map(|job| name(state, job)).collect(),
     }
+}
+
+/// Jobs remembered in [`LeaseAttempts`].
+const MAX_ATTEMPTS: usize = 1_024;
+/// Longest wait of a statement for the first write of a lease, and of an ending job for the release.
+pub(crate) const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What this frontend has tried to do with the leases of the newest jobs.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LeaseAttempts {
+    /// The jobs that have tried to take their lease.
+    taken: watch::Sender<BTreeSet<JobId>>,
+    /// The leases whose release failed. DROP DATABASE may remove a job's record, and then only this names its lease.
+    unreleased: watch::Sender<BTreeMap<JobId, String>>,
+}
+
+impl LeaseAttempts {
+    pub(crate) fn record(&self, job: JobId) {
+        self.taken.send_modify(|jobs| {
+            jobs.insert(job);
+            if jobs.len() > MAX_ATTEMPTS {
+                jobs.pop_first();
+            }
+        });
+    }
+
+    pub(crate) fn record_unreleased(&self, job: JobId, name: String) {
+        self.unreleased.send_modify(|leases| {
+            leases.insert(job, name);
+            if leases.len() > MAX_ATTEMPTS {
+                leases.pop_first();
+            }
+        });
+    }
+
+    pub(crate) fn forget_unreleased(&self, job: JobId) {
+        self.unreleased.send_modify(|leases| drop(leases.remove(&job)));
+    }
+
+    /// [`remover`], which also counts the leases whose release failed as ended.
+    pub(crate) fn remover(&self, state: &State, now_ms: u64) -> Remover {
+        let (mut remover, unreleased) = (remover(state, now_ms), self.unreleased.borrow());
+        let ended = unreleased.iter().filter(|(job, _)| !is_active(state, **job));
+        remover.ended_leases.extend(ended.map(|(_, name)| name.clone()));
+        remover
+    }
+
+    pub(crate) async fn wait(&self, job: JobId) {
+        let mut attempts = self.taken.subscribe();
+        if tokio::time::timeout(LEASE_TIMEOUT, attempts.wait_for(|jobs| jobs.contains(&job))).await.is_err() {
+            tracing::info!(job = job.0, "the job is acknowledged before its lease is written");
+        }
+    }
+}
+
+pub(crate) fn is_active(state: &State, job: JobId) -> bool {
+    state.job(job).is_some_and(|job| job.is_active())
 }

@@ -159,7 +159,10 @@ impl Placement {
 
 /// Keeps the placement of one job: it is asked for in every plan, and changes only with a move.
 #[derive(Default)]
-pub(crate) struct Kept(Mutex<Option<(usize, Arc<Placement>)>>);
+pub(crate) struct Kept(Arc<Mutex<Option<AfterMoves>>>);
+
+/// A placement with the number of moves that it includes.
+type AfterMoves = (usize, Arc<Placement>);
 
 impl Kept {
     /// The placement of the job, which is always the same job.
@@ -168,6 +171,8 @@ impl Kept {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match &*kept {
             Some((moves, placement)) if *moves == job.moves.len() => Arc::clone(placement),
+            // A task that read the record before a move must not replace the planner's newer placement.
+            Some((moves, _)) if *moves > job.moves.len() => Arc::new(Placement::of(job)),
             Some(_) | None => {
                 let placement = Arc::new(Placement::of(job));
                 *kept = Some((job.moves.len(), Arc::clone(&placement)));
@@ -175,9 +180,12 @@ impl Kept {
             }
         }
     }
-}
 
-impl Kept {
+    /// Another handle to the same cache.
+    pub(crate) fn share(&self) -> Kept {
+        Kept(Arc::clone(&self.0))
+    }
+
     /// The numbers of a backend's download tasks, as of the last plan.
     pub(crate) fn tasks_of(&self, backend: BackendId) -> Vec<u32> {
         let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);

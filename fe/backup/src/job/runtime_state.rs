@@ -169,7 +169,7 @@ impl Memory {
     pub fn observe(&mut self, event: Event) {
         let Some(task) = self.tasks.get_mut(&event.key) else { return };
         task.running = false;
-        match event.outcome {
+        match event.outcome.and_then(|fact| expected(event.key, fact)) {
             Ok(fact) => self.succeeded(event.key, fact, event.now_ms),
             Err(error) => {
                 task.failures = task.failures.saturating_add(1);
@@ -219,7 +219,8 @@ impl Memory {
                 self.verifying.suspects.extend(suspects);
             }
             (Key::Conclude, Fact::Concluded(result)) => self.verifying.result = Some(result),
-            (_, _) => drop(self.done.insert(key)),
+            // `expected` has left only the tasks that return `Fact::Done`.
+            _ => drop(self.done.insert(key)),
         }
     }
 
@@ -287,6 +288,23 @@ impl Memory {
             self.bad.insert((*tablet, backend), error.clone());
         }
     }
+}
+
+/// Turns a result that this kind of task cannot produce into an error.
+fn expected(key: Key, fact: Fact) -> Result<Fact, Error> {
+    let fits = match key {
+        Key::Snapshot(_) => matches!(fact, Fact::Made { .. }),
+        Key::Upload(_) => matches!(fact, Fact::Uploaded(_)),
+        Key::Meta => matches!(fact, Fact::Meta(_)),
+        Key::Download(_) => matches!(fact, Fact::Downloaded(_) | Fact::Restored(_)),
+        Key::Inventory(_) => matches!(fact, Fact::Listed(_)),
+        Key::Check(_) => matches!(fact, Fact::Checked(_)),
+        Key::Conclude => matches!(fact, Fact::Concluded(_)),
+        Key::Unlink(_) | Key::Info | Key::Prepare(_) | Key::Activate(_) | Key::Release(_) | Key::Leftovers => {
+            fact == Fact::Done
+        }
+    };
+    if fits { Ok(fact) } else { Err(Error::bug(format!("task {key:?} returned the result of another kind of task"))) }
 }
 
 fn retry_at(now_ms: u64, failures: u32) -> u64 {
@@ -414,6 +432,15 @@ mod tests {
         assert_eq!(memory.readiness(Key::Leftovers, 0), Readiness::Done);
         end(&mut memory, Key::Release(B), Ok(Fact::Done));
         assert_eq!(memory.readiness(Key::Release(B), 0), Readiness::Done);
+    }
+
+    #[test]
+    fn the_result_of_another_kind_of_task_is_a_failure() {
+        for (key, fact) in [(Key::Download(1), Fact::Done), (Key::Info, Fact::Meta("m".to_owned()))] {
+            let mut memory = Memory::default();
+            end(&mut memory, key, Ok(fact));
+            assert!(memory.has_failed(key) && memory.done.is_empty(), "{key:?}");
+        }
     }
 
     #[test]

@@ -1,12 +1,15 @@
-//! The decisions behind backup schedules: when to run, what to submit and what to expire. All pure; the frontend carries
-//! them out. See `docs/design/schedules.md`.
+//! Backup schedules: when to run, what to submit and what to expire. `manage`, `runner` and `retention_pass` have the
+//! effects; the rest is pure. See `docs/design/schedules.md`.
 
+pub mod manage;
 pub mod ownership;
 pub mod planner;
 pub mod properties;
 pub mod renames;
 pub mod retention;
+mod retention_pass;
 pub mod rotation;
+pub mod runner;
 pub mod statement;
 #[cfg(test)]
 mod tests;

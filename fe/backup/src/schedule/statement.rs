@@ -1,13 +1,16 @@
-//! Conversions between schedule records and statements: CREATE to a record and back, and the BACKUP of a run.
+//! Conversions between schedule records and statements: CREATE to a record and back, and the backup request of a run.
+
+pub use crate::compat::in_statement::*;
 
 use super::properties::Options;
-use coffer_fe_meta::catalog::name::ObjectName;
+use crate::submit::backup::BackupRequest;
+use crate::submit::backup::properties::BackupOptions;
 use coffer_fe_meta::catalog::schedule::{Schedule, ScheduleSpec, Selection, Timing};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits::MAX_TEXT_BYTES;
 use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::quoted;
-use coffer_fe_sql::ast::{Backup, Objects, Properties, ScheduleTiming, ScheduleUnit, TableRef};
+use coffer_fe_sql::ast::{Objects, Properties, ScheduleTiming, ScheduleUnit, TableRef};
 use coffer_repo::ScheduleTag;
 use coffer_repo::layout::timestamp_text;
 use coffer_table::name::is_name_char;
@@ -65,8 +68,15 @@ fn objects(selection: &Selection) -> Objects {
     }
 }
 
-/// The BACKUP for a run, or `None` if the database is skipped. `nonce` is random and makes the label unique.
-pub fn backup(state: &State, schedule: &Schedule, database: &str, now_ms: u64, nonce: u32) -> Result<Option<Backup>> {
+/// The request for a run, or `None` if the database is skipped. `nonce` is random and makes the label unique.
+pub(crate) fn request(
+    state: &State,
+    schedule: &Schedule,
+    database: &str,
+    now_ms: u64,
+    nonce: u32,
+    default_timeout_s: u64,
+) -> Result<Option<BackupRequest>> {
     let spec = &schedule.spec;
     let Some(target) = schedule.targets.get(database) else { return Ok(None) };
     if spec.database.is_none()
@@ -82,14 +92,16 @@ pub fn backup(state: &State, schedule: &Schedule, database: &str, now_ms: u64, n
         ));
     }
     let options = Options::parse(&spec.properties)?;
-    let kind = if options.needs_full(target, now_ms) { "full" } else { "incremental" };
-    let mut properties = Properties::from([("type".to_owned(), kind.to_owned())]);
-    properties.extend(options.timeout_s.map(|seconds| ("timeout".to_owned(), seconds.to_string())));
-    Ok(Some(Backup {
-        label: ObjectName { database: Some(database.to_owned()), name: label(&spec.name, database, now_ms, nonce) },
+    Ok(Some(BackupRequest {
+        database: Some(database.to_owned()),
+        label: label(&spec.name, database, now_ms, nonce),
         repository: repository_name(state, spec),
         objects: objects(&spec.selection),
-        properties,
+        options: BackupOptions {
+            timeout_s: options.timeout_s.unwrap_or(default_timeout_s),
+            metadata_only: false,
+            incremental: !options.needs_full(target, now_ms),
+        },
     }))
 }
 

@@ -7,16 +7,16 @@
 //! Losing the leadership ends all drivers; their tasks are cancelled on the backends, and the next leader starts them
 //! again.
 
-use super::clock::Clock;
 use super::failpoint;
 use super::runner::Runner;
 use crate::backup::snapshot;
+use crate::context::Context;
 use crate::job::action::{Action, Event, Key};
 use crate::job::cluster_status::{Facts, Health};
 use crate::job::runtime_state::Memory;
+use crate::status::progress::ProgressBoard;
 use crate::{backup, restore, verify};
 use coffer_fe_cluster::backends::Presence;
-use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::job::{BackupJob, BackupState, RestoreState, Sweep, UploadPart};
 use coffer_fe_meta::command::{Command, RestoreStep};
 use coffer_fe_meta::feature_version;
@@ -38,29 +38,31 @@ const REPLAN_AFTER: Duration = Duration::from_millis(500);
 const SWEEP_RETRY_MS: u64 = 10_000;
 
 /// Start and stop drivers with leadership, until shutdown.
-pub(crate) async fn supervise(runner: Runner, shutdown: Shutdown) {
-    runner.meta.while_leading(&shutdown, || lead(&runner, &shutdown)).await;
+pub(crate) async fn supervise(context: Context, board: ProgressBoard, shutdown: Shutdown) {
+    context.meta.while_leading(&shutdown, || lead(&context, &board, &shutdown)).await;
 }
 
 /// Starts a driver for each open job. Dropping the future stops them all.
-async fn lead(runner: &Runner, shutdown: &Shutdown) {
-    let mut applied = runner.meta.applied();
+async fn lead(context: &Context, board: &ProgressBoard, shutdown: &Shutdown) {
+    let mut applied = context.meta.applied();
     let token = shutdown.token();
     let _stop_drivers = token.clone().drop_guard();
     let mut driven: BTreeMap<JobId, tokio::task::JoinHandle<()>> = BTreeMap::new();
     loop {
         applied.borrow_and_update();
-        let (due, mut next_sweep) = runner.meta.view(|state| sweeps(state, now_ms()));
+        let (due, mut next_sweep) = context.meta.view(|state| sweeps(state, now_ms()));
         for job in due {
             // What is refused now is tried when something happens or time is up again.
-            if let Err(error) = runner.meta.propose(Command::Sweep { job }).await {
+            if let Err(error) = context.meta.propose(Command::Sweep { job }).await {
                 tracing::warn!(job = job.0, %error, "the repeated cleanup of a cancelled backup failed");
                 next_sweep = Some(now_ms() + SWEEP_RETRY_MS);
             }
         }
         driven.retain(|_, driver| !driver.is_finished());
-        for job in runner.meta.view(open_jobs) {
-            driven.entry(job).or_insert_with(|| drive_one(runner, job, &token, shutdown));
+        for job in context.meta.view(open_jobs) {
+            driven.entry(job).or_insert_with(|| {
+                drive_one(Runner::new(context.clone(), board.clone()), job, token.clone(), shutdown)
+            });
         }
         tokio::select! {
             changed = applied.changed() => if changed.is_err() { return },
@@ -77,20 +79,12 @@ async fn sleep_until(at_ms: Option<u64>) {
     }
 }
 
-fn drive_one(
-    runner: &Runner,
-    job: JobId,
-    token: &CancellationToken,
-    shutdown: &Shutdown,
-) -> tokio::task::JoinHandle<()> {
-    let (placement, leasing, verification) = Default::default();
-    let runner = Runner { clock: Clock::start(), placement, leasing, verification, ..runner.clone() };
-    let (driver, token) = (Driver::new(runner.clone(), job), token.clone());
-    let (board, contents) = (runner.board.clone(), runner.contents.clone());
+fn drive_one(runner: Runner, job: JobId, token: CancellationToken, shutdown: &Shutdown) -> tokio::task::JoinHandle<()> {
+    let board = runner.board.clone();
+    let driver = Driver::new(runner, job);
     shutdown.spawn(async move {
         token.run_until_cancelled(driver.run()).await;
         board.forget(job);
-        contents.forget(job);
     })
 }
 
@@ -150,11 +144,11 @@ impl Driver {
     fn new(runner: Runner, job: JobId) -> Driver {
         let spent = |state: &State| state.job(job).map(JobRef::used_ms);
         Driver {
-            spent_ms: runner.meta.view(spent).unwrap_or_default(),
+            spent_ms: runner.context.meta.view(spent).unwrap_or_default(),
             began_ms: runner.clock.now_ms(),
+            memory: runner.new_memory(),
             runner,
             job,
-            memory: Memory { timeouts: Timeouts::current(), ..Memory::default() },
             running: JoinSet::new(),
             handles: HashMap::new(),
             keys: HashMap::new(),
@@ -165,7 +159,7 @@ impl Driver {
     /// objects, so it is done once, and beside everything that looks at the catalog.
     async fn check(&mut self) {
         let pending = |job: &&BackupJob| job.state == BackupState::Pending;
-        let found = self.runner.meta.view(|state| state.backups.get(&self.job).filter(pending).cloned());
+        let found = self.runner.context.meta.view(|state| state.backups.get(&self.job).filter(pending).cloned());
         let Some(job) = found else { return };
         let checked = tokio::task::spawn_blocking(move || snapshot::check_size(&job)).await;
         let ended = |error| Error::bug(format!("the check of the job's objects ended without a result: {error}"));
@@ -185,8 +179,8 @@ impl Driver {
     async fn run(mut self) {
         self.check().await;
         let _renewal = AbortOnDropHandle::new(tokio::spawn(self.runner.clone().keep_lease(self.job)));
-        let mut applied = self.runner.meta.applied();
-        let mut changes = self.runner.backends.changes();
+        let mut applied = self.runner.context.meta.applied();
+        let mut changes = self.runner.context.backends.changes();
         loop {
             self.held(failpoint::BEFORE).await;
             applied.borrow_and_update();
@@ -196,7 +190,7 @@ impl Driver {
             let Some((actions, seen)) = self.plan(&facts) else { return };
             let Some(wake_ms) = self.carry_out(actions, seen).await else { continue };
             self.held(failpoint::BEGUN).await;
-            let (meta, job) = (self.runner.meta.clone(), self.job);
+            let (meta, job) = (self.runner.context.meta.clone(), self.job);
             let moved_on = move || meta.view(|state| stamp(state, job)) != Some(seen);
             let sleep = Duration::from_millis(wake_ms.saturating_sub(self.runner.clock.now_ms()));
             tokio::select! {
@@ -214,8 +208,8 @@ impl Driver {
     }
 
     async fn held(&self, when: &str) {
-        let (meta, job) = (&self.runner.meta, self.job);
-        failpoint::wait(&self.runner.config.job_hold_dir, when, || {
+        let (meta, job) = (&self.runner.context.meta, self.job);
+        failpoint::wait(&self.runner.context.config.job_hold_dir, when, || {
             meta.view(|state| state.job(job).map(JobRef::state_name))
         })
         .await;
@@ -223,7 +217,7 @@ impl Driver {
 
     /// `None` when the job needs no driver any more.
     fn plan(&self, facts: &Facts) -> Option<(Vec<Action>, Stamp)> {
-        self.runner.meta.view(|state| {
+        self.runner.context.meta.view(|state| {
             let (actions, moved) = match state.job(self.job).filter(|job| !job.is_cleaned())? {
                 JobRef::Backup(job) => {
                     let moved = match &job.state {
@@ -251,7 +245,7 @@ impl Driver {
     }
 
     fn facts(&self) -> Facts {
-        let (backends, unsettled, repository, mixed) = self.runner.meta.view(|state| {
+        let (backends, unsettled, repository, mixed) = self.runner.context.meta.view(|state| {
             let committing = state.restores.get(&self.job).filter(|job| job.state == RestoreState::Commit);
             let backends: Vec<_> = state.backends.values().cloned().collect();
             let repository = state.job(self.job).map(JobRef::repository);
@@ -262,19 +256,24 @@ impl Driver {
                 state.rules < feature_version::WHOLE_BIN,
             )
         });
-        let repository_away = repository.is_some_and(|id| self.runner.backends.repository_fault(id).is_some());
-        let health =
-            |backend: &coffer_fe_meta::catalog::cluster::Backend| match self.runner.backends.presence(backend.id) {
-                Presence::Up => Health::Up,
-                presence => {
-                    let for_ms = match presence {
-                        Presence::Down { since } => since.as_millis() as u64,
-                        Presence::Up | Presence::Unknown => 0,
-                    };
-                    let why = self.runner.backends.status(backend.id).map(|status| status.error).unwrap_or_default();
-                    Health::Down { for_ms, cause: format!("backend {} is not alive: {why}", backend.address()) }
-                }
-            };
+        let repository_away = repository.is_some_and(|id| self.runner.context.backends.repository_fault(id).is_some());
+        let health = |backend: &coffer_fe_meta::catalog::cluster::Backend| match self
+            .runner
+            .context
+            .backends
+            .presence(backend.id)
+        {
+            Presence::Up => Health::Up,
+            presence => {
+                let for_ms = match presence {
+                    Presence::Down { since } => since.as_millis() as u64,
+                    Presence::Up | Presence::Unknown => 0,
+                };
+                let why =
+                    self.runner.context.backends.status(backend.id).map(|status| status.error).unwrap_or_default();
+                Health::Down { for_ms, cause: format!("backend {} is not alive: {why}", backend.address()) }
+            }
+        };
         let now_ms = self.runner.clock.now_ms();
         let leaving = backends.iter().filter(|backend| backend.decommissioned).map(|backend| backend.id).collect();
         let backends = backends.iter().map(|backend| (backend.id, health(backend))).collect();
@@ -304,13 +303,13 @@ impl Driver {
                         // Whoever sees FINISHED may drop the snapshot at once, from any cluster.
                         self.runner.release_lease(self.job).await;
                     }
-                    if let Err(error) = self.runner.meta.propose(command).await {
+                    if let Err(error) = self.runner.context.meta.propose(command).await {
                         self.refused(&error, seen).await;
                         return None;
                     }
                     if cleaned {
                         // Should it be cleaned up once more, all of that is to be done again.
-                        self.memory = Memory { timeouts: Timeouts::current(), ..Memory::default() };
+                        self.memory = self.runner.new_memory();
                     }
                 }
                 Action::Start(task) => {
@@ -337,7 +336,7 @@ impl Driver {
     /// A step was not taken. When the record moved on, by CANCEL for instance, the next plan sees it; a refusal of the
     /// record as it was is the end of the job.
     async fn refused(&mut self, error: &Error, seen: Stamp) {
-        let moved_on = self.runner.meta.view(|state| stamp(state, self.job)) != Some(seen);
+        let moved_on = self.runner.context.meta.view(|state| stamp(state, self.job)) != Some(seen);
         tracing::warn!(job = self.job.0, %error, moved_on, "cannot record a job's state change");
         if moved_on {
             return;

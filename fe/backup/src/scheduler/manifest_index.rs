@@ -5,7 +5,6 @@
 //! only for records beyond the limits below, or when its peer fails. Another leader reads the parts again.
 
 use coffer_fe_meta::catalog::job::RestoreJob;
-use coffer_proto::ids::JobId;
 use coffer_proto::v1;
 use coffer_repo::{Repository, SnapshotId};
 use coffer_stdx::{Error, ErrorKind, Result};
@@ -39,23 +38,18 @@ pub(crate) struct Index {
 }
 
 /// The index of one job, once it has been read.
-type Cell = Arc<OnceCell<Arc<Index>>>;
-
-/// The contents of the snapshots that running restores read.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Contents {
-    jobs: Arc<Mutex<HashMap<JobId, Cell>>>,
-}
+#[derive(Debug, Default)]
+pub(crate) struct Contents(Mutex<Arc<OnceCell<Arc<Index>>>>);
 
 impl Contents {
-    fn cell(&self, job: JobId) -> Cell {
+    fn cell(&self) -> Arc<OnceCell<Arc<Index>>> {
         // Nothing panics while it holds the lock.
-        Arc::clone(self.jobs.lock().unwrap_or_else(PoisonError::into_inner).entry(job).or_default())
+        Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Drops the index of a job.
-    pub(crate) fn forget(&self, job: JobId) {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner).remove(&job);
+    /// Drops the index.
+    pub(crate) fn forget(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
     }
 
     /// The index of a job. `open` is awaited only when the parts must be read.
@@ -70,7 +64,7 @@ impl Contents {
             let reader = Reader { repository: open.await?, snapshot, wanted, room: KEPT_RECORD_BYTES.into() };
             reader.read(&job.manifests).await.map(Arc::new)
         };
-        self.cell(job.id).get_or_try_init(|| reading).await.cloned()
+        self.cell().get_or_try_init(|| reading).await.cloned()
     }
 }
 

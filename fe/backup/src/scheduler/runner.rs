@@ -9,54 +9,61 @@ mod restore;
 mod verify;
 
 use super::clock::Clock;
-use super::manifest_index::Contents;
+use crate::context::Context;
 use crate::job::action::{Event, Fact, Key, Task};
-use crate::job::placement::Kept;
 use crate::job::retry_policy::with_new_keys;
+use crate::job::runtime_state::Memory;
 use crate::status::progress::ProgressBoard;
-use coffer_fe_cluster::backends::Backends;
-use coffer_fe_cluster::config::Config;
 use coffer_fe_cluster::protection;
+use coffer_fe_cluster::repositories::{JobTask, Purpose};
+use coffer_fe_cluster::timeouts::Timeouts;
+use coffer_fe_meta::catalog::cluster;
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart, RestoreJob};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Counts;
-use coffer_fe_raft::Meta;
 use coffer_proto::ids::{BackendId, JobId, RepositoryId, TabletId};
 use coffer_proto::v1::task::Work;
 use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
 use coffer_repo::Repository;
 use coffer_stdx::{Error, Result};
-use coffer_store::LocalAccess;
 use commit::within;
 use futures::future::join_all;
-pub(crate) use leasing::LeaseAttempts;
 use leasing::Leasing;
 #[cfg(test)]
 pub(crate) use restore::restore_tablets;
 use std::collections::{BTreeMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use tracing::Instrument;
 
-/// What tasks run with. Cheap to clone.
+/// Runs the tasks of one job. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Runner {
-    pub(crate) meta: Meta,
-    pub(crate) backends: Backends,
-    pub(crate) config: Arc<Config>,
+    pub(crate) context: Context,
     pub(crate) board: ProgressBoard,
-    pub(crate) contents: Contents,
-    /// Belongs to one job.
-    pub(crate) placement: Arc<Kept>,
-    /// Belongs to one job.
-    pub(crate) leasing: Arc<Leasing>,
-    /// Belongs to one job.
-    pub(crate) verification: Arc<verify::Verification>,
-    pub(crate) lease_attempts: LeaseAttempts,
     pub(crate) clock: Clock,
+    shared: Arc<SharedByTasks>,
+}
+
+/// What the tasks of one job share under one leader.
+#[derive(Default)]
+struct SharedByTasks {
+    first_handle: OnceLock<Repository>,
+    leasing: Leasing,
+    restore: restore::Restoring,
+    verification: verify::Verification,
 }
 
 impl Runner {
+    pub(crate) fn new(context: Context, board: ProgressBoard) -> Runner {
+        Runner { context, board, clock: Clock::start(), shared: Arc::default() }
+    }
+
+    /// Empty planner state that shares this runner's placement cache.
+    pub(crate) fn new_memory(&self) -> Memory {
+        Memory { placement: self.shared.restore.placement.share(), timeouts: Timeouts::current(), ..Memory::default() }
+    }
+
     /// Run a task to its end.
     pub(crate) async fn perform(self, job: JobId, task: Task) -> Event {
         let key = task.key;
@@ -83,10 +90,10 @@ impl Runner {
             (Key::Activate(backend), _) => self.activate(job, backend, &task).await,
             (Key::Release(backend), _) => {
                 let running = ["snapshot", "upload", "unlink", "prepare", "download", "activate"];
-                self.backends.settled(backend, &running.map(|kind| format!("{kind}/{job}/"))).await;
+                self.context.backends.settled(backend, &running.map(|kind| format!("{kind}/{job}/"))).await;
                 self.purge(job, backend).await?;
                 let work = Work::Release(v1::ReleaseJob { job_id: job.0 });
-                let id = format!("release/{job}/{}", self.backends.unique());
+                let id = format!("release/{job}/{}", self.context.backends.unique());
                 self.send(job, (task.key, backend), id, work).await.map(|_| Fact::Done)
             }
             (Key::Meta, _) => within(self.write_meta(job)).await.map(Fact::Meta),
@@ -109,12 +116,12 @@ impl Runner {
         work: Work,
     ) -> Result<Option<Output>> {
         let report = |progress: &v1::Progress| self.board.report(job, key, progress);
-        self.backends.run_with_progress(backend, id, work, report).await
+        self.context.backends.run_with_progress(backend, id, work, report).await
     }
 
     /// The properties of the job's repository, as they are now.
     fn properties(&self, job: JobId) -> Option<BTreeMap<String, String>> {
-        self.meta.view(|state| {
+        self.context.meta.view(|state| {
             let repository = state.job(job)?.repository();
             state.repositories.get(&repository).map(|repository| repository.properties.clone())
         })
@@ -125,56 +132,51 @@ impl Runner {
     }
 
     fn backup(&self, job: JobId) -> Result<BackupJob> {
-        self.meta.view(|state| state.backups.get(&job).cloned()).ok_or_else(|| gone(job))
+        self.context.meta.view(|state| state.backups.get(&job).cloned()).ok_or_else(|| gone(job))
     }
 
     fn restore<R>(&self, job: JobId, look: impl FnOnce(&RestoreJob) -> R) -> Result<R> {
-        self.meta.view(|state| state.restores.get(&job).map(look)).ok_or_else(|| gone(job))
+        self.context.meta.view(|state| state.restores.get(&job).map(look)).ok_or_else(|| gone(job))
     }
 
-    /// How `backend` (or this process) reaches a repository for a task, and the name of that repository in its paths.
+    fn repository(&self, id: RepositoryId) -> Result<cluster::Repository> {
+        let found = self.context.meta.view(|state| state.repositories.get(&id).cloned());
+        found.ok_or_else(|| Error::not_found(format!("Repository {id} does not exist")))
+    }
+
+    /// How `backend` reaches a repository for a task, and the name of that repository in its paths.
     fn storage(
         &self,
         (job, key): (JobId, Key),
         repository: RepositoryId,
-        backend: Option<BackendId>,
+        backend: BackendId,
     ) -> Result<(v1::StorageSpec, String)> {
-        let part = if let Key::Upload(part) | Key::Download(part) | Key::Check(part) = key { part } else { 0 };
-        self.meta.view(|state| {
-            let found = state.repositories.get(&repository);
-            let found = found.ok_or_else(|| Error::not_found(format!("Repository {repository} does not exist")))?;
-            let host = backend.and_then(|id| state.backends.get(&id)).map_or(self.config.host.as_str(), |b| &b.host);
+        let found = self.repository(repository)?;
+        self.context.meta.view(|state| {
+            let host = state.backends.get(&backend).map_or(self.context.config.host.as_str(), |b| &b.host);
             // Parts are numbered through all backends.
-            let spec = self.backends.storage(state, found, (host, u64::from(part)))?;
+            let spec = self.context.backends.storage(state, &found, (host, u64::from(part_of(key))))?;
             // Every request to a broker says so, also those of the backend.
             let spec = v1::StorageSpec { job_id: job.0, task_id: key.name_of(job), ..spec };
             Ok((spec, found.remote_name.clone()))
         })
     }
 
-    async fn open(&self, task: (JobId, Key), repository: RepositoryId) -> Result<Repository> {
-        let (mut spec, name) = self.storage(task, repository, None)?;
-        let access = LocalAccess { roots: self.config.local_roots.clone(), conf_dir: self.config.conf_dir.clone() };
-        // A leader that was frozen must not write by what it remembers; brokers refuse it when it freezes after this.
-        self.meta.barrier().await?;
-        spec.leader = Some(self.meta.mark()?);
-        let (store, credential) = protection::connect(&spec, &access).await?;
-        let known = self.meta.view(|state| state.repositories.get(&repository).cloned());
-        let known = known.ok_or_else(|| Error::not_found(format!("Repository {repository} does not exist")))?;
-        let opened = match (task.1, self.leasing.opened.get()) {
-            // A job waits until its timeout; a clean-up has none.
-            (Key::Leftovers, _) => Repository::open_with(store, &name, &credential).await?,
-            // Leases and the meta are writes, and every write checks that the repository is there.
-            (Key::Meta, Some(first)) => first.through(store)?,
-            (Key::Info, Some(first)) => {
-                let opened = first.through(store)?;
-                opened.check_there().await.map(|()| opened)?
-            }
-            _ => Repository::reopen_with(store, &name, &credential).await?,
+    async fn open(&self, job: JobId, key: Key, repository: RepositoryId) -> Result<Repository> {
+        let name = key.name_of(job);
+        let task = JobTask { job, name: &name, turn: part_of(key), first_handle: &self.shared.first_handle };
+        let purpose = match key {
+            Key::Meta => Purpose::Write(task),
+            Key::Info => Purpose::Commit(task),
+            Key::Leftovers => Purpose::Cleanup(task),
+            _ => Purpose::Read(task),
         };
-        self.leasing.opened.get_or_init(|| std::future::ready(opened.clone())).await;
-        let opened = opened.with_object_lock(protection::object_lock(&known.properties)?);
-        Ok(opened.listing_by_folder(known.location.starts_with("hdfs:")))
+        self.context.repositories().open(&self.repository(repository)?, purpose).await
+    }
+
+    async fn open_for_lease(&self, job: JobId, repository: RepositoryId) -> Result<Repository> {
+        let task = JobTask { job, name: &format!("lease/{job}"), turn: 0, first_handle: &self.shared.first_handle };
+        self.context.repositories().open(&self.repository(repository)?, Purpose::Write(task)).await
     }
 
     async fn snapshot(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
@@ -182,7 +184,7 @@ impl Runner {
             task.tablets.iter().map(|(tablet, version)| v1::TabletVersion { tablet_id: tablet.0, version: *version });
         let work = Work::MakeSnapshot(v1::MakeSnapshot { job_id: job.0, tablets: tablets.collect() });
         // Each try has other tablets, hence an id of its own.
-        let id = format!("snapshot/{job}/{}", self.backends.unique());
+        let id = format!("snapshot/{job}/{}", self.context.backends.unique());
         match self.send(job, (task.key, backend), id, work).await? {
             Some(Output::Snapshot(made)) => {
                 let size = |size: &v1::TabletSize| {
@@ -212,9 +214,9 @@ impl Runner {
             let job = state.backups.get(&job)?;
             Some((job.repository, job.label.clone(), job.timestamp.clone(), job.pack_prefix.clone()))
         };
-        let (repository, label, timestamp, pack_prefix) = self.meta.view(find).ok_or_else(|| gone(job))?;
+        let (repository, label, timestamp, pack_prefix) = self.context.meta.view(find).ok_or_else(|| gone(job))?;
         let reuse = self.bases(job).await?.map(|bases| bases.reuse(&task.tablets));
-        let (storage, name) = self.storage((job, task.key), repository, Some(backend))?;
+        let (storage, name) = self.storage((job, task.key), repository, backend)?;
         let work = Work::Upload(v1::UploadSnapshot {
             job_id: job.0,
             storage: Some(storage),
@@ -244,22 +246,27 @@ impl Runner {
     async fn unlink(&self, job: JobId, task: &Task) -> Result<Fact> {
         let wanted: HashSet<TabletId> = task.tablets.iter().map(|(tablet, _)| *tablet).collect();
         let mut holders: BTreeMap<BackendId, Vec<u64>> = BTreeMap::new();
-        self.meta.view(|state| {
+        self.context.meta.view(|state| {
             let tables = state.backups.get(&job).into_iter().flat_map(|job| &job.tables);
             for (_, tablet) in tables.flat_map(Table::tablets).filter(|(_, tablet)| wanted.contains(&tablet.id)) {
                 tablet.replicas.iter().for_each(|backend| holders.entry(*backend).or_default().push(tablet.id.0));
             }
         });
-        holders.retain(|backend, _| self.backends.alive(*backend));
+        holders.retain(|backend, _| self.context.backends.alive(*backend));
         let calls = holders.into_iter().map(|(backend, tablet_ids)| {
             let work = Work::Unlink(v1::UnlinkSnapshots { job_id: job.0, tablet_ids });
-            self.backends.run(backend, task.key.name_of(job), work)
+            self.context.backends.run(backend, task.key.name_of(job), work)
         });
         for error in join_all(calls).await.into_iter().filter_map(Result::err) {
             tracing::debug!(job = job.0, %error, "cannot release the hard links of an uploaded part yet");
         }
         Ok(Fact::Done)
     }
+}
+
+/// The number of a transfer task; 0 for other tasks.
+fn part_of(key: Key) -> u32 {
+    if let Key::Upload(part) | Key::Download(part) | Key::Check(part) = key { part } else { 0 }
 }
 
 /// The first tablet of a snapshot task that is not among the failures.

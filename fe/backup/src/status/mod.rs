@@ -2,5 +2,6 @@
 
 pub mod coverage;
 pub(crate) mod last_jobs;
+pub mod newest;
 pub mod progress;
 mod rate;

@@ -1,4 +1,19 @@
-//! Validates BACKUP and RESTORE statements and computes their job records.
+//! Validates backup and restore requests, computes their job records and proposes them.
 
 pub mod backup;
 pub mod restore;
+
+use coffer_fe_meta::apply::apply;
+use coffer_fe_meta::command::{Command, Outcome};
+use coffer_fe_meta::error::Result;
+use coffer_fe_meta::feature_version;
+use coffer_fe_meta::state::State;
+
+/// What other systems call a backup that never leaves the backends.
+const KEEP_ON_LOCAL: &str = "__keep_on_local__";
+
+/// Applies a command to a copy of the catalog, and fails as proposing it would.
+pub(crate) fn simulate(copy: &mut State, command: &Command) -> Result<Outcome> {
+    feature_version::check(copy, command)?;
+    apply(copy, command).into_result()
+}

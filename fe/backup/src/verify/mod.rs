@@ -1,8 +1,10 @@
-//! VERIFY and REPAIR jobs. Everything here is pure; `scheduler::runner::verify` does the work.
+//! VERIFY and REPAIR jobs. Everything but `submit` is pure; `scheduler::runner::verify` does the work.
 
 pub(crate) mod batches;
 mod planner;
 pub mod request;
 pub(crate) mod result;
+mod submit;
 
 pub use planner::plan;
+pub use submit::submit;

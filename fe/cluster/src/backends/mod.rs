@@ -100,6 +100,12 @@ impl Backends {
         }
     }
 
+    /// The total and the available bytes of a backend's disks; `None` unless it is alive.
+    pub fn disk_space(&self, backend: BackendId) -> Option<(u64, u64)> {
+        let disks = self.alive(backend).then(|| self.status(backend).unwrap_or_default().disks)?;
+        Some(disks.iter().fold((0, 0), |sum, disk| (sum.0 + disk.total_bytes, sum.1 + disk.available_bytes)))
+    }
+
     /// What the leader says about backends, while another frontend leads; nothing while this one does.
     pub fn heard(&self, alive: Vec<v1::BackendAddress>) {
         *self.hub.remote.write().unwrap_or_else(PoisonError::into_inner) = alive;

@@ -11,7 +11,6 @@ mod holds;
 pub mod repair;
 mod sources;
 
-pub use decommission as drain;
-
+pub use crate::compat::in_replica::*;
 pub use context::Replicas;
 pub use holds::{Hold, Holds};

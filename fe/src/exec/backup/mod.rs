@@ -1,149 +1,54 @@
 //! BACKUP, CANCEL BACKUP and DROP SNAPSHOT. The statement ends when the job is recorded; the job goes on by itself.
 
-mod acknowledged;
 pub(in crate::exec) mod coverage;
-mod directory;
-mod drop;
 mod explain;
-mod hold;
 mod prune_report;
 pub(in crate::exec) mod show;
-pub(in crate::exec) mod snapshots;
+mod snapshots;
 
-pub use coffer_fe_backup::submit::backup::properties;
+pub use crate::compat::in_backup::*;
+pub(in crate::exec) use explain::explain_backup;
+pub(crate) use prune_report::{PRUNE_COLUMNS, prune_repository};
 
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
 use crate::exec::filter::like_exactly;
 use crate::exec::privilege::need_admin;
-use crate::exec::repository;
 use crate::exec::session::Session;
-use coffer_fe_backup::submit::backup::objects;
-use coffer_fe_meta::catalog::cluster::Repository;
-use coffer_fe_meta::catalog::job::{BackupJob, JobError};
-use coffer_fe_meta::command::{Command, NewBackup, Outcome};
+use coffer_fe_backup::repository::{hold, removal};
+use coffer_fe_backup::submit::backup::{self as submit, BackupRequest};
+use coffer_fe_meta::catalog::job::JobError;
+use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::jobs::JobRef;
-use coffer_fe_meta::lookup::{JobKind, RunningJob, job_in_the_way};
+use coffer_fe_meta::lookup::{JobKind, RunningJob};
 use coffer_fe_meta::state::State;
-use coffer_fe_sql::ast::{Backup, Cancel, Objects, RowCondition, RowFilter, RowOperator};
+use coffer_fe_sql::ast::{AlterSnapshot, Backup, Cancel, DropSnapshot, RowCondition, RowFilter, RowOperator};
 use coffer_proto::ids::JobId;
-use coffer_repo::PackPrefix;
-use coffer_repo::layout::{check_label, timestamp_text};
 use coffer_stdx::time::now_ms;
-
-pub use drop::drop_snapshot;
-pub(in crate::exec) use drop::{expire, prune};
-pub(in crate::exec) use explain::{explain_backup, simulate};
-pub(in crate::exec) use hold::alter_snapshot;
-pub(crate) use prune_report::{PRUNE_COLUMNS, prune_repository};
-
-/// What other systems call a backup that never leaves the backends.
-pub(in crate::exec) const KEEP_ON_LOCAL: &str = "__keep_on_local__";
 
 /// BACKUP SNAPSHOT.
 pub async fn backup(context: &Context, session: &Session, statement: Backup) -> Result<Answer> {
-    let new = prepare(context, session.database.as_deref(), &statement).await?;
-    let warnings = new.warnings.clone();
-    if let Outcome::Created(job) = context.meta.propose(Command::CreateBackup(new)).await? {
-        context.jobs.wait_for_lease(JobId(job)).await;
-    }
-    Ok(accepted(warnings))
+    submit::submit(&context.backup(), &request(context, session, &statement)?).await.map(accepted)
 }
 
-/// Runs every check of BACKUP and returns the job to propose. `current` is the session's database.
-pub(in crate::exec) async fn prepare(
-    context: &Context,
-    current: Option<&str>,
-    statement: &Backup,
-) -> Result<NewBackup> {
-    let label = &statement.label.name;
-    check_label(label)?;
-    if statement.repository == KEEP_ON_LOCAL {
-        return Err(Error::not_supported(format!(
-            "backups to {KEEP_ON_LOCAL}, which stay on the backends, are not supported: CREATE REPOSITORY and back up there"
-        )));
-    }
-    let options = properties::for_backup(&statement.properties, context.config.job_timeout_s.get())?;
-    let (repository, db, (objects, mut warnings)) = context.meta.view(|state| {
-        let repository = state.repository(&statement.repository)?.clone();
-        let database = state.database_or_current(statement.label.database.as_deref(), current)?;
-        if let Some(job) = state.running_job(database.id) {
-            return Err(job_in_the_way(&job, label));
-        }
-        if repository.read_only {
-            return Err(Error::denied(format!("Repository {} is read only", repository.name)));
-        }
-        if let Some(job) = taking(state, &repository, label) {
-            return Err(Error::already_exists(format!(
-                "Snapshot with name '{label}' already exist in repository {}, or soon will: job {} is backing up \
-                 database '{}' with that label; choose another label",
-                repository.name, job.id, job.db_name
-            )));
-        }
-        let finished = state.finished_part(database);
-        let (chosen, mut warnings) = objects::choose(&finished, &statement.objects)?;
-        if !matches!(statement.objects, Objects::On(_)) {
-            let unfinished = state.unfinished_tables().filter_map(|id| database.tables.get(&id));
-            warnings.extend(unfinished.map(|table| {
-                format!("table '{}' is left out unless its CREATE TABLE AS SELECT ends first", table.name)
-            }));
-        }
-        context.config.check_job_tablets(objects::tablet_count(&finished, &chosen))?;
-        Ok((repository, database.id, (chosen, warnings)))
-    })?;
-    let taken = repository::within("the repository", async {
-        repository::open(context, &repository).await?.label_exists(label).await
-    });
-    if taken.await? {
-        return Err(Error::already_exists(format!(
-            "Snapshot with name '{label}' already exist in repository {}",
-            repository.name
-        )));
-    }
-    if !options.metadata_only {
-        warnings.extend(acknowledged::seen(context, db, &objects).await);
-    }
-    let now_ms = now_ms();
-    let timestamp = context.meta.view(|state| free_timestamp(state, label, now_ms));
-    Ok(NewBackup {
-        db,
-        label: label.clone(),
-        repository: repository.id,
-        objects,
-        timestamp,
-        timeout_s: options.timeout_s,
-        pack_prefix: PackPrefix::random().to_string(),
-        now_ms,
-        metadata_only: options.metadata_only,
-        incremental: options.incremental,
-        warnings,
-    })
+fn request(context: &Context, session: &Session, statement: &Backup) -> Result<BackupRequest> {
+    BackupRequest::from_statement(statement, session.database.as_deref(), context.config.job_timeout_s.get())
 }
 
-/// The job that is about to put a snapshot under this label. Two that begin at the same moment pass both; the one that is
-/// later at the end is cancelled then.
-fn taking<'s>(state: &'s State, repository: &Repository, label: &str) -> Option<&'s BackupJob> {
-    // One place may have several names here.
-    let is_there = |job: &BackupJob| {
-        state.repositories.get(&job.repository).is_some_and(|other| repository::is_same(repository, other))
-    };
-    let mut running = state.backups.values().filter(|job| !job.state.is_over() && job.label == label);
-    running.find(|job| is_there(job))
+/// DROP SNAPSHOT.
+pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result<Answer> {
+    removal::drop_snapshot(&context.backup(), statement).await.map(accepted)
+}
+
+/// ALTER SNAPSHOT.
+pub(in crate::exec) async fn alter_snapshot(context: &Context, statement: &AlterSnapshot) -> Result<Answer> {
+    Ok(Answer::affected(hold::alter_snapshot(&context.backup(), statement).await?, ""))
 }
 
 /// `Query OK`, with what the client should know.
 pub(in crate::exec) fn accepted(warnings: Vec<String>) -> Answer {
     Answer::Done(Done { warnings, ..Done::default() })
-}
-
-/// The second of `now_ms`, or the first one after it that no job we remember took for the same label: what a cancelled job
-/// left is removed by label and second.
-fn free_timestamp(state: &State, label: &str, now_ms: u64) -> String {
-    let taken = |text: &str| state.backups.values().any(|job| job.label == label && job.timestamp == text);
-    let mut seconds = (0u64..).map(|later| timestamp_text(now_ms + later * 1_000));
-    // Each job takes one second at most, so there is a free one.
-    seconds.find(|text| !taken(text)).unwrap_or_default()
 }
 
 /// SHOW BACKUP.

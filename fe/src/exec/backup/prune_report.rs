@@ -2,6 +2,7 @@
 
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
+use coffer_fe_backup::repository::removal;
 use coffer_fe_meta::error::Result;
 use coffer_repo::PruneReport;
 
@@ -11,7 +12,7 @@ pub(crate) const PRUNE_COLUMNS: [&str; 5] = ["Action", "Path", "Objects", "Bytes
 /// PRUNE REPOSITORY, or with `dry_run` EXPLAIN PRUNE REPOSITORY.
 pub(crate) async fn prune_repository(context: &Context, name: &str, dry_run: bool) -> Result<Answer> {
     let repository = context.meta.view(|state| state.repository(name).cloned())?;
-    let report = super::prune(context, &repository, dry_run).await?;
+    let report = removal::prune(&context.backup(), &repository, dry_run).await?;
     Ok(Answer::Rows(rows(report, dry_run)))
 }
 

@@ -1,19 +1,16 @@
 //! SHOW SNAPSHOT: what a repository holds.
 
-use super::directory::Directory;
 use super::show::{time, type_name};
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
-use crate::exec::repository;
-use coffer_fe_meta::catalog::cluster as catalog;
+use coffer_fe_backup::repository::details::details_json;
+use coffer_fe_backup::repository::directory::Directory;
+use coffer_fe_backup::repository::list_all;
+use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
-use coffer_repo::{Content, Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, Stray, ViewSummary};
-use serde::Serialize;
+use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, Stray};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-/// Time for each label beyond that of any statement: listing and reading one take two requests, many at a time.
-const PER_LABEL: Duration = Duration::from_millis(20);
 const REPOSITORY: &str = "the repository";
 /// The columns after `Status` in both forms.
 const SUMMARY_COLUMNS: [&str; 5] = ["Type", "NewBytes", "ReusedBytes", "Hold", "Schedule"];
@@ -28,10 +25,10 @@ pub(in crate::exec) async fn rows(
 ) -> Result<RowSet> {
     let repository = context.meta.view(|state| state.repository(repository).cloned())?;
     if (label, timestamp) == (None, None) {
-        return all(context, &repository).await.map(with_strays);
+        return list_all(&context.backup(), &repository).await.map(|(_, found)| with_strays(found));
     }
-    repository::within(REPOSITORY, async {
-        let open = repository::open(context, &repository).await?;
+    within(REPOSITORY, async {
+        let open = context.backup().open(&repository).await?;
         match (label, timestamp) {
             (Some(label), None) => open.overview(Some(label)).await.map(with_strays),
             (Some(label), Some(timestamp)) => {
@@ -52,21 +49,6 @@ pub(in crate::exec) async fn rows(
         }
     })
     .await
-}
-
-/// Every label. A large repository may take long, in proportion to what it holds; one that does not answer may not.
-pub(in crate::exec) async fn all(
-    context: &Context,
-    repository: &catalog::Repository,
-) -> Result<(Vec<Listed>, Vec<Stray>)> {
-    let opening = async {
-        let open = repository::open(context, repository).await?;
-        let labels = open.labels().await?;
-        Ok((open, labels))
-    };
-    let (open, labels) = repository::within(REPOSITORY, opening).await?;
-    let more = PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
-    repository::within_more(REPOSITORY, more, open.overview(None)).await
 }
 
 /// The snapshots, followed by a row for each entry that may be one and cannot be read.
@@ -192,84 +174,6 @@ fn details(
     row.extend(health_cells(listed.as_slice()));
     set.rows.push(row);
     Ok(set)
-}
-
-/// The JSON that operators know, in its order.
-#[derive(Serialize)]
-struct Details<'a> {
-    name: &'a str,
-    database: &'a str,
-    backup_time: u64,
-    content: &'a str,
-    olap_table_list: Vec<ListedTable<'a>>,
-    view_list: Vec<ListedView<'a>>,
-    odbc_table_list: [(); 0],
-    odbc_resource_list: [(); 0],
-    /// Down to the files; ours.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    directory: Option<Directory>,
-}
-
-#[derive(Serialize)]
-struct ListedTable<'a> {
-    name: &'a str,
-    partition_names: Vec<&'a str>,
-}
-
-#[derive(Serialize)]
-struct ListedView<'a> {
-    id: u64,
-    name: &'a str,
-}
-
-/// The Details of a snapshot; RestoreObjs has the same shape, without the directory.
-fn details_json(info: &SnapshotInfo, directory: Option<Directory>) -> Result<String> {
-    let listed = |table: &'_ coffer_repo::TableSummary| -> (String, Vec<String>) {
-        (table.name.clone(), table.partitions.iter().map(|partition| partition.name.clone()).collect())
-    };
-    let tables: Vec<(String, Vec<String>)> = info.tables.iter().map(listed).collect();
-    let views: Vec<&ViewSummary> = info.views.iter().collect();
-    write(info, &tables, &views, directory)
-}
-
-/// Details with these tables, partitions and views only.
-pub(in crate::exec) fn json(
-    info: &SnapshotInfo,
-    tables: &[(String, Vec<String>)],
-    views: &[&ViewSummary],
-) -> Result<String> {
-    write(info, tables, views, None)
-}
-
-fn write(
-    info: &SnapshotInfo,
-    tables: &[(String, Vec<String>)],
-    views: &[&ViewSummary],
-    directory: Option<Directory>,
-) -> Result<String> {
-    let listed = |(name, partitions): &'_ (String, Vec<String>)| (name.clone(), partitions.clone());
-    let owned: Vec<(String, Vec<String>)> = tables.iter().map(listed).collect();
-    let details = Details {
-        name: &info.label,
-        database: &info.database,
-        backup_time: info.backup_time_ms,
-        content: match info.content {
-            Content::All => "ALL",
-            Content::MetadataOnly => "METADATA_ONLY",
-        },
-        olap_table_list: owned
-            .iter()
-            .map(|(name, partitions)| ListedTable {
-                name,
-                partition_names: partitions.iter().map(String::as_str).collect(),
-            })
-            .collect(),
-        view_list: views.iter().map(|view| ListedView { id: view.id, name: &view.name }).collect(),
-        odbc_table_list: [],
-        odbc_resource_list: [],
-        directory,
-    };
-    serde_json::to_string_pretty(&details).map_err(|error| Error::bug(format!("write JSON: {error}")))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ pub(in crate::exec) mod trash;
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
 use crate::exec::names::host_and_port;
-use crate::exec::repository::properties::of_broker;
+use coffer_fe_backup::repository::properties::of_broker;
 use coffer_fe_meta::command::{Command, DrainChange};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;

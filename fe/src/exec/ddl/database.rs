@@ -29,7 +29,7 @@ pub async fn create_database(
     properties: &Properties,
 ) -> Result<Answer> {
     let (name, properties) = (name.to_owned(), checked(properties)?);
-    let created = match names::check_not_reserved(&name) {
+    let created = match coffer_fe_sql::names::check_not_reserved(&name) {
         Ok(()) if properties.is_empty() => context.meta.propose(Command::CreateDatabase { name }).await,
         Ok(()) => context.meta.propose(Command::Define(Definition::CreateDatabase { name, properties })).await,
         Err(error) => Err(error),
@@ -155,13 +155,13 @@ pub(in crate::exec) async fn rename_database(
     name: &str,
     to: &str,
 ) -> Result<Answer> {
-    names::check_not_reserved(to)?;
+    coffer_fe_sql::names::check_not_reserved(to)?;
     let state = context.meta.view(State::clone);
     let db = state.database(name)?.id;
     // A database in the recycle bin that had the same name means itself.
     let means_it =
         |db: DbId| state.databases.contains_key(&db) || state.bin.get(&db.0).is_none_or(|one| one.what.name() != name);
-    let views = Some(coffer_fe_query::new_view_texts(&state, (name, to), means_it));
+    let views = Some(coffer_fe_sql::view_text::new_texts(&state, (name, to), means_it));
     context.meta.propose(Command::Define(Definition::RenameDatabase { db, name: to.to_owned(), views })).await?;
     if session.database.as_deref() == Some(name) {
         session.database = Some(to.to_owned());

@@ -1,11 +1,11 @@
 //! SHOW REPOSITORIES and SHOW CREATE REPOSITORY. Secrets are masked.
 
-use super::properties::{REMOTE_NAME, written};
-use super::protection::hide_master_key;
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
 use crate::exec::privilege::need_admin;
 use crate::exec::session::Session;
+use coffer_fe_backup::repository::hide_master_key;
+use coffer_fe_backup::repository::properties::{REMOTE_NAME, written};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::error::{self, Result};
 use coffer_fe_schema::text;
@@ -110,8 +110,8 @@ fn statement(repository: &Repository) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exec::repository::sample::repository;
     use coffer_fe_meta::catalog::rate::RateLimits;
+    use coffer_fe_meta::fixtures::repository;
     use std::collections::BTreeMap;
 
     #[test]

@@ -1,8 +1,8 @@
 //! EXPLAIN RESTORE: a prepared restore as rows.
 
-use super::prepare::Prepared;
 use crate::exec::answer::RowSet;
 use coffer_fe_backup::submit::restore::changes::{self, Action, Change, Object};
+use coffer_fe_backup::submit::restore::prepare::Prepared;
 use coffer_fe_backup::submit::restore::sizes::once;
 use coffer_fe_meta::error::{Error, Result};
 

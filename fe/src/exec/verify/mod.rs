@@ -6,11 +6,9 @@ pub(super) use show::show;
 
 use crate::exec::answer::{Answer, Done};
 use crate::exec::context::Context;
-use crate::exec::repository;
-use coffer_fe_backup::verify::request;
 use coffer_fe_meta::catalog::job::JobError;
 use coffer_fe_meta::catalog::verify::VerifyJob;
-use coffer_fe_meta::command::{Command, Outcome, VerifyChange};
+use coffer_fe_meta::command::Command;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::ahead;
@@ -20,33 +18,8 @@ use coffer_stdx::time::now_ms;
 
 /// VERIFY or REPAIR.
 pub(super) async fn submit(context: &Context, statement: &Verify) -> Result<Answer> {
-    let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
-    let salt = uuid::Uuid::new_v4().as_u64_pair().1;
-    let spec = request::spec(statement, record.id, context.config.job_timeout_s.get(), salt)?;
-    if context.meta.view(|state| state.backends.is_empty()) {
-        return Err(Error::invalid(
-            "Cannot verify: backends read the packs, and this cluster has none. Add one, or use cofferctl repository verify",
-        ));
-    }
-    let exists = repository::within("the repository", async {
-        let open = repository::open(context, &record).await?;
-        let Some(label) = &statement.label else { return Ok(true) };
-        let wanted = |timestamp: &String| statement.timestamp.as_ref().is_none_or(|wanted| wanted == timestamp);
-        let (found, strays) = open.overview(Some(label)).await?;
-        Ok(!strays.is_empty() || found.iter().any(|listed| wanted(&listed.entry.timestamp)))
-    });
-    if !exists.await? {
-        return Err(Error::not_found(format!(
-            "Snapshot '{}' does not exist in repository {}; see SHOW SNAPSHOT",
-            statement.label.as_deref().unwrap_or_default(),
-            record.name
-        )));
-    }
-    let command = Command::Verify { change: VerifyChange::Create(spec), now_ms: now_ms() };
-    let info = match context.meta.propose(command).await? {
-        Outcome::Created(job) => format!("Started job {job}; see SHOW VERIFY"),
-        _ => String::new(),
-    };
+    let job = coffer_fe_backup::verify::submit(&context.backup(), statement).await?;
+    let info = job.map(|job| format!("Started job {job}; see SHOW VERIFY")).unwrap_or_default();
     Ok(Answer::Done(Done { info, ..Done::default() }))
 }
 

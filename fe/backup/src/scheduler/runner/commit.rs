@@ -20,7 +20,7 @@ impl Runner {
     pub(super) async fn write_meta(&self, job: JobId) -> Result<String> {
         let job = self.backup(job)?;
         let id = SnapshotId::new(&job.label, &job.timestamp)?;
-        let repository = self.open((job.id, Key::Meta), job.repository).await?;
+        let repository = self.open(job.id, Key::Meta, job.repository).await?;
         Ok(repository.write_meta(&id, &snapshot::meta(&job)).await?.name)
     }
 
@@ -30,14 +30,14 @@ impl Runner {
             return Err(Error::cancelled(format!("job {} is {}", job.id, job.state.name())));
         };
         let id = SnapshotId::new(&job.label, &job.timestamp)?;
-        let repository = self.open((job.id, Key::Info), job.repository).await?;
+        let repository = self.open(job.id, Key::Info, job.repository).await?;
         let content = snapshot::meta(&job);
         let meta = match snapshot::meta_ref(&content, meta) {
             Some(known) => known,
             // Another version of Coffer wrote the meta: the info names the one of this version.
             None => repository.write_meta(&id, &content).await?,
         };
-        let cluster = self.meta.view(|state| state.cluster_id.clone());
+        let cluster = self.context.meta.view(|state| state.cluster_id.clone());
         let info = snapshot::info(&job, manifests, meta, cluster);
         let bases = self.bases(job.id).await?.map(Bases::ids).unwrap_or_default();
         let written = repository.commit(info, snapshot::origin(&job), &bases).await;
@@ -53,9 +53,9 @@ impl Runner {
         let id = SnapshotId::new(&job.label, &job.timestamp)?;
         let packs: PackPrefix = job.pack_prefix.parse()?;
         let meta = snapshot::meta(&job);
-        match self.open((job.id, Key::Leftovers), job.repository).await {
+        match self.open(job.id, Key::Leftovers, job.repository).await {
             Ok(repository) => {
-                let remover = self.meta.view(|state| lease::remover(state, self.clock.now_ms()));
+                let remover = self.context.meta.view(|state| lease::remover(state, self.clock.now_ms()));
                 let remove = || async {
                     match job.times.transfer_finished {
                         0 => repository.abandon(&id, &packs, &meta).await,
@@ -68,7 +68,7 @@ impl Runner {
                 remove().await
             }
             // Nobody knows any more where it was. One that is known and not found may only be unmounted.
-            Err(_) if !self.meta.view(|state| state.repositories.contains_key(&job.repository)) => Ok(()),
+            Err(_) if !self.context.meta.view(|state| state.repositories.contains_key(&job.repository)) => Ok(()),
             Err(error) => Err(error),
         }
     }

@@ -6,79 +6,22 @@
 use super::commit::within;
 use super::{Runner, gone};
 use crate::backup::bases::{Bases, Candidates};
-use crate::job::action::Key;
-use crate::job::lease;
-use coffer_fe_meta::state::State;
+use crate::job::lease::{self, LEASE_TIMEOUT, is_active};
 use coffer_proto::ids::{JobId, RepositoryId};
-use coffer_repo::{Remover, Repository, SnapshotId};
+use coffer_repo::SnapshotId;
 use coffer_stdx::Result;
 use futures::future::try_join_all;
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-use tokio::sync::{Mutex, OnceCell, watch};
+use tokio::sync::{Mutex, OnceCell};
 
 /// Renewals per lease duration.
 const RENEWALS: u32 = 6;
 /// Longest wait before a failed renewal or release is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-/// Jobs remembered in [`LeaseAttempts`].
-const MAX_ATTEMPTS: usize = 1_024;
-/// Longest wait of a statement for the first write of a lease, and of an ending job for the release.
-const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// What this frontend has tried to do with the leases of the newest jobs.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct LeaseAttempts {
-    /// The jobs that have tried to take their lease.
-    taken: watch::Sender<BTreeSet<JobId>>,
-    /// The leases whose release failed. DROP DATABASE may remove a job's record, and then only this names its lease.
-    unreleased: watch::Sender<BTreeMap<JobId, String>>,
-}
-
-impl LeaseAttempts {
-    fn record(&self, job: JobId) {
-        self.taken.send_modify(|jobs| {
-            jobs.insert(job);
-            if jobs.len() > MAX_ATTEMPTS {
-                jobs.pop_first();
-            }
-        });
-    }
-
-    fn record_unreleased(&self, job: JobId, name: String) {
-        self.unreleased.send_modify(|leases| {
-            leases.insert(job, name);
-            if leases.len() > MAX_ATTEMPTS {
-                leases.pop_first();
-            }
-        });
-    }
-
-    /// [`lease::remover`], which also counts the leases whose release failed as ended.
-    pub(crate) fn remover(&self, state: &State, now_ms: u64) -> Remover {
-        let (mut remover, unreleased) = (lease::remover(state, now_ms), self.unreleased.borrow());
-        let ended = unreleased.iter().filter(|(job, _)| !is_active(state, **job));
-        remover.ended_leases.extend(ended.map(|(_, name)| name.clone()));
-        remover
-    }
-
-    pub(crate) async fn wait(&self, job: JobId) {
-        let mut attempts = self.taken.subscribe();
-        if tokio::time::timeout(LEASE_TIMEOUT, attempts.wait_for(|jobs| jobs.contains(&job))).await.is_err() {
-            tracing::info!(job = job.0, "the job is acknowledged before its lease is written");
-        }
-    }
-}
-
-fn is_active(state: &State, job: JobId) -> bool {
-    state.job(job).is_some_and(|job| job.is_active())
-}
 
 #[derive(Default)]
 pub(crate) struct Leasing {
     bases: OnceCell<Bases>,
-    /// The repository as the job first opened it.
-    pub(super) opened: OnceCell<Repository>,
     /// Locked during each write, so that no renewal overtakes the release.
     held: Mutex<Held>,
 }
@@ -96,9 +39,9 @@ impl Runner {
             Ok(None) => within(self.write_lease(job, None)).await,
             leased => leased.map(drop),
         };
-        self.lease_attempts.record(job);
+        self.context.lease_attempts.record(job);
         loop {
-            let mut pause = Duration::from_secs(self.config.repository_lease_s.get()) / RENEWALS;
+            let mut pause = Duration::from_secs(self.context.config.repository_lease_s.get()) / RENEWALS;
             if let Err(error) = outcome {
                 tracing::warn!(job = job.0, %error, "cannot write the job's lease to the repository");
                 pause = pause.min(RETRY_AFTER);
@@ -110,22 +53,26 @@ impl Runner {
 
     /// The bases of an active incremental backup. The first call chooses and leases them.
     pub(super) async fn bases(&self, id: JobId) -> Result<Option<&Bases>> {
-        if !self.meta.view(|state| state.backups.get(&id).is_some_and(|job| job.incremental && !job.state.is_over())) {
+        if !self
+            .context
+            .meta
+            .view(|state| state.backups.get(&id).is_some_and(|job| job.incremental && !job.state.is_over()))
+        {
             return Ok(None);
         }
-        self.leasing.bases.get_or_try_init(|| within(self.secure_bases(id))).await.map(Some)
+        self.shared.leasing.bases.get_or_try_init(|| within(self.secure_bases(id))).await.map(Some)
     }
 
     async fn secure_bases(&self, id: JobId) -> Result<Bases> {
         let job = self.backup(id)?;
-        let repository = self.open((id, Key::Meta), job.repository).await?;
-        let candidates = self.meta.view(|state| Candidates::of(state, &job));
+        let repository = self.open_for_lease(id, job.repository).await?;
+        let candidates = self.context.meta.view(|state| Candidates::of(state, &job));
         let chosen = candidates.choose(&repository, &job).await?;
         let ids = chosen.iter().map(|base| base.id.clone()).collect();
         self.write_lease(id, Some(ids)).await?;
         let claims = async {
             let claimed = try_join_all(chosen.iter().map(|base| repository.claim_base(&base.id))).await?;
-            self.lease_attempts.record(id);
+            self.context.lease_attempts.record(id);
             Ok(claimed)
         };
         // A claim rarely fails, so the index does not wait for it.
@@ -138,7 +85,7 @@ impl Runner {
 
     /// The repository and the name of the lease. `None` if the job takes none, or the repository is READ ONLY or gone.
     fn lease_location(&self, id: JobId) -> Option<(RepositoryId, String)> {
-        self.meta.view(|state| {
+        self.context.meta.view(|state| {
             let job = state.job(id)?;
             let repository = state.repositories.get(&job.repository()).filter(|found| !found.read_only)?;
             Some((repository.id, lease::name(state, job)?))
@@ -147,49 +94,50 @@ impl Runner {
 
     async fn write_lease(&self, id: JobId, new_bases: Option<Vec<SnapshotId>>) -> Result<()> {
         let Some((repository, name)) = self.lease_location(id) else { return Ok(()) };
-        let mut held = self.leasing.held.lock().await;
-        if held.released || !self.meta.view(|state| is_active(state, id)) {
+        let mut held = self.shared.leasing.held.lock().await;
+        if held.released || !self.context.meta.view(|state| is_active(state, id)) {
             return Ok(());
         }
         if let Some(bases) = new_bases {
             held.bases = bases;
         }
-        let duration_ms = self.config.repository_lease_s.get() * 1_000;
+        let duration_ms = self.context.config.repository_lease_s.get() * 1_000;
         let content = self
+            .context
             .meta
             .view(|state| lease::content(state, state.job(id).ok_or_else(|| gone(id))?, &held.bases, duration_ms))?;
-        self.open((id, Key::Meta), repository).await?.put_lease(&name, &content).await
+        self.open_for_lease(id, repository).await?.put_lease(&name, &content).await
     }
 
     /// Releases the lease, which an earlier leader may have taken.
     pub(crate) async fn release_lease(&self, id: JobId) {
-        self.lease_attempts.record(id);
+        self.context.lease_attempts.record(id);
         let Some((repository, name)) = self.lease_location(id) else { return };
         let release = async {
-            if std::mem::replace(&mut self.leasing.held.lock().await.released, true) {
+            if std::mem::replace(&mut self.shared.leasing.held.lock().await.released, true) {
                 return Ok(());
             }
-            self.open((id, Key::Meta), repository).await?.release_lease(&name).await
+            self.open_for_lease(id, repository).await?.release_lease(&name).await
         };
         match tokio::time::timeout(LEASE_TIMEOUT, release).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => tracing::warn!(job = id.0, %error, "cannot release the job's lease; retrying"),
             Err(_) => tracing::warn!(job = id.0, "releasing the job's lease timed out; retrying"),
         }
-        self.lease_attempts.record_unreleased(id, name.clone());
+        self.context.lease_attempts.record_unreleased(id, name.clone());
         tokio::spawn(self.clone().retry_release(id, repository, name));
     }
 
     /// Keeps trying for as long as the lease lasts, because it blocks other clusters until it is gone.
     async fn retry_release(self, id: JobId, repository: RepositoryId, name: String) {
-        let expiry = Instant::now() + Duration::from_secs(self.config.repository_lease_s.get());
+        let expiry = Instant::now() + Duration::from_secs(self.context.config.repository_lease_s.get());
         while Instant::now() < expiry {
             tokio::time::sleep(RETRY_AFTER).await;
-            let release = async { self.open((id, Key::Meta), repository).await?.release_lease(&name).await };
-            if !self.meta.view(|state| is_active(state, id)) && within(release).await.is_ok() {
+            let release = async { self.open_for_lease(id, repository).await?.release_lease(&name).await };
+            if !self.context.meta.view(|state| is_active(state, id)) && within(release).await.is_ok() {
                 break;
             }
         }
-        self.lease_attempts.unreleased.send_modify(|leases| drop(leases.remove(&id)));
+        self.context.lease_attempts.forget_unreleased(id);
     }
 }

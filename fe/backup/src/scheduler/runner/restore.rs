@@ -2,6 +2,8 @@
 
 use super::{Runner, failures, gone, unexpected};
 use crate::job::action::{Fact, Task};
+use crate::job::placement::Kept;
+use crate::scheduler::manifest_index::Contents;
 use coffer_fe_meta::catalog::job::{RestoreJob, RestoreState, RestoredBytes};
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::state::State;
@@ -12,6 +14,13 @@ use coffer_proto::v1::task_result::Output;
 use coffer_repo::SnapshotId;
 use coffer_stdx::{Error, Result};
 use coffer_table::schema::RestoreSchema;
+
+/// What the tasks of one restore share under one leader.
+#[derive(Default)]
+pub(super) struct Restoring {
+    pub(super) placement: Kept,
+    contents: Contents,
+}
 
 impl Runner {
     pub(super) async fn prepare(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
@@ -25,14 +34,15 @@ impl Runner {
 
     pub(super) async fn download(&self, job: JobId, backend: BackendId, part: u32, task: &Task) -> Result<Fact> {
         // A copy of the state is cheap, and the backends are not asked under its lock.
-        let state = self.meta.view(State::clone);
+        let state = self.context.meta.view(State::clone);
         let record = state.restores.get(&job).ok_or_else(|| gone(job))?;
         let mut work = self.download_work(&state, record, part, task)?;
-        let open = self.open((job, task.key), record.repository);
-        let index = self.contents.index(record, &SnapshotId::new(&work.label, &work.timestamp)?, open).await?;
+        let open = self.open(job, task.key, record.repository);
+        let index =
+            self.shared.restore.contents.index(record, &SnapshotId::new(&work.label, &work.timestamp)?, open).await?;
         // A part that seemed damaged is read again by the next try.
-        index.describe(&record.manifests, &mut work).inspect_err(|_| self.contents.forget(job))?;
-        let (storage, name) = self.storage((job, task.key), record.repository, Some(backend))?;
+        index.describe(&record.manifests, &mut work).inspect_err(|_| self.shared.restore.contents.forget())?;
+        let (storage, name) = self.storage((job, task.key), record.repository, backend)?;
         (work.storage, work.repository) = (Some(storage), name);
         // A backend gives the result of a task that it did once more under the same id. It must look again for what it lost.
         let again = if record.repeats == 0 { String::new() } else { format!("/{}", record.repeats) };
@@ -55,8 +65,9 @@ impl Runner {
     fn download_work(&self, state: &State, job: &RestoreJob, part: u32, task: &Task) -> Result<v1::DownloadTablets> {
         let mut tablets = restore_tablets(state, job, &task.tablets)?;
         if let RestoreState::Downloading { done } = &job.state {
-            let placement = self.placement.of(job);
-            let serves = |other| done.binary_search(&other).is_ok() && self.backends.alive(placement.backend(other));
+            let placement = self.shared.restore.placement.of(job);
+            let serves =
+                |other| done.binary_search(&other).is_ok() && self.context.backends.alive(placement.backend(other));
             for tablet in &mut tablets {
                 let peer = placement.peer(part, TabletId(tablet.tablet_id), serves);
                 tablet.peer =
@@ -76,13 +87,13 @@ impl Runner {
 
     /// Erases what a restore with `purge_replaced` removed. What is missed here goes to the trash, having no claim.
     pub(super) async fn purge(&self, job: JobId, backend: BackendId) -> Result<()> {
-        let tablet_ids: Vec<u64> = self.meta.view(|state| {
+        let tablet_ids: Vec<u64> = self.context.meta.view(|state| {
             let tablets = state.restores.get(&job).into_iter().flat_map(|job| &job.purged).flat_map(Table::tablets);
             tablets.filter(|(_, tablet)| tablet.replicas.contains(&backend)).map(|(_, tablet)| tablet.id.0).collect()
         });
         if !tablet_ids.is_empty() {
             let work = Work::Drop(v1::DropTablets { tablet_ids, erase: true });
-            self.backends.run(backend, format!("drop/{job}/{}", self.backends.unique()), work).await?;
+            self.context.backends.run(backend, format!("drop/{job}/{}", self.context.backends.unique()), work).await?;
         }
         Ok(())
     }

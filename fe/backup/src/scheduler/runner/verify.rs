@@ -35,17 +35,17 @@ pub(crate) struct Verification {
 
 impl Runner {
     fn verify_job(&self, id: JobId) -> Result<VerifyJob> {
-        self.meta.view(|state| state.verifications.get(&id).cloned()).ok_or_else(|| gone(id))
+        self.context.meta.view(|state| state.verifications.get(&id).cloned()).ok_or_else(|| gone(id))
     }
 
     fn all_backends(&self) -> Vec<BackendId> {
-        self.meta.view(|state| state.backends.keys().copied().collect())
+        self.context.meta.view(|state| state.backends.keys().copied().collect())
     }
 
     pub(super) async fn inventory(&self, id: JobId, from: u64) -> Result<Fact> {
         let job = self.verify_job(id)?;
-        self.verification.batches.lock().await.clear();
-        let repository = self.open((id, Key::Inventory(from)), job.spec.repository).await?;
+        self.shared.verification.batches.lock().await.clear();
+        let repository = self.open(id, Key::Inventory(from), job.spec.repository).await?;
         let mut inventory = repository.inventory(&request::of(&job.spec), from).await?;
         let wanted = self.all_backends().len() * TASKS_PER_BACKEND;
         let packs = std::mem::take(&mut inventory.packs);
@@ -62,19 +62,19 @@ impl Runner {
             committed_ms: inventory.newest_ms,
         };
         let contents = split.into_iter().map(|packs| packs.into_iter().map(|pack| pack.contents).collect());
-        *self.verification.batches.lock().await = contents.collect();
-        *self.verification.inventory.lock().await = Arc::new(inventory);
+        *self.shared.verification.batches.lock().await = contents.collect();
+        *self.shared.verification.inventory.lock().await = Arc::new(inventory);
         Ok(Fact::Listed(listing))
     }
 
     pub(super) async fn check(&self, id: JobId, backend: BackendId, number: u32) -> Result<Fact> {
         let job = self.verify_job(id)?;
-        let packs = self.verification.batches.lock().await.get(number as usize).cloned();
+        let packs = self.shared.verification.batches.lock().await.get(number as usize).cloned();
         let packs = packs.ok_or_else(|| Error::bug(format!("job {id} has no batch {number}")))?;
         let check = if job.spec.mode == VerifyMode::Quick { PackCheck::Quick } else { PackCheck::Full };
         let checked = self.check_on(&job, Key::Check(number), backend, work(check, &packs, &[])?).await?;
         let suspects: Vec<PackId> = checked.suspects.iter().map(|id| PackId::from_slice(id)).collect::<Result<_>>()?;
-        self.verification.suspects.lock().await.extend(&suspects);
+        self.shared.verification.suspects.lock().await.extend(&suspects);
         Ok(Fact::Checked(suspects.iter().map(PackId::to_string).collect()))
     }
 
@@ -85,10 +85,10 @@ impl Runner {
         backend: BackendId,
         work: v1::CheckPacks,
     ) -> Result<v1::PacksChecked> {
-        let (storage, repository) = self.storage((job.id, key), job.spec.repository, Some(backend))?;
+        let (storage, repository) = self.storage((job.id, key), job.spec.repository, backend)?;
         let work = Work::CheckPacks(v1::CheckPacks { storage: Some(storage), repository, ..work });
         // A backend would answer a repeated id from its earlier result.
-        let id = format!("{}/{}", key.name_of(job.id), self.backends.unique());
+        let id = format!("{}/{}", key.name_of(job.id), self.context.backends.unique());
         match self.send(job.id, (key, backend), id, work).await? {
             Some(Output::PacksChecked(checked)) => Ok(checked),
             other => Err(unexpected(backend, "CheckPacks", other.as_ref())),
@@ -97,18 +97,18 @@ impl Runner {
 
     pub(super) async fn conclude(&self, id: JobId) -> Result<Fact> {
         let job = self.verify_job(id)?;
-        let mut suspects = self.verification.suspects.lock().await.clone();
+        let mut suspects = self.shared.verification.suspects.lock().await.clone();
         for pack in job.checkpoint.iter().flat_map(|checkpoint| &checkpoint.suspects) {
             suspects.insert(pack.parse()?);
         }
         let read_only =
-            self.meta.view(|state| state.repositories.get(&job.spec.repository).is_some_and(|r| r.read_only));
+            self.context.meta.view(|state| state.repositories.get(&job.spec.repository).is_some_and(|r| r.read_only));
         let verified =
             job.completed_cycle().map(|cycle| Verified { since_ms: cycle.since_ms, committed_ms: cycle.committed_ms });
         let stamp = (!read_only).then_some(Stamp { checked_ms: job.times.created, verified });
-        let inventory = Arc::clone(&*self.verification.inventory.lock().await);
+        let inventory = Arc::clone(&*self.shared.verification.inventory.lock().await);
         let examiner = OnBackends { runner: self, job: &job, unavailable: Mutex::default() };
-        let repository = self.open((id, Key::Conclude), job.spec.repository).await?;
+        let repository = self.open(id, Key::Conclude, job.spec.repository).await?;
         let mut report = repository.conclude(&inventory, suspects, &examiner, stamp).await?;
         if read_only {
             report.warnings.push("The repository is READ ONLY, so SHOW SNAPSHOT does not show this result".to_owned());
@@ -118,7 +118,7 @@ impl Runner {
             let warn = |(backend, error)| format!("Backend {backend} may have the missing files, but failed: {error}");
             report.warnings.extend(unavailable.map(warn));
         }
-        let repaired = self.verification.repaired.lock().await.len() as u64;
+        let repaired = self.shared.verification.repaired.lock().await.len() as u64;
         Ok(Fact::Concluded(result::of(report, repaired)))
     }
 }
@@ -174,14 +174,14 @@ impl OnBackends<'_> {
             }
         }
         healed.retain(|pack| damage.iter().all(|found| found.pack != *pack));
-        self.runner.verification.repaired.lock().await.extend(healed);
+        self.runner.shared.verification.repaired.lock().await.extend(healed);
         Ok(damage)
     }
 
     /// On the first of `backends` that answers.
     async fn diagnose(&self, backends: &[BackendId], packs: &[PackContents]) -> Result<Vec<PackDamage>> {
         let mut outcome = Err(Error::unavailable("no backend is alive to read the packs; see SHOW BACKENDS"));
-        for backend in backends.iter().filter(|backend| self.runner.backends.alive(**backend)) {
+        for backend in backends.iter().filter(|backend| self.runner.context.backends.alive(**backend)) {
             outcome = self.run(*backend, PackCheck::Diagnose, packs, &[]).await;
             if !outcome.as_ref().is_err_and(|error| error.kind().is_transient()) {
                 break;

@@ -1,4 +1,160 @@
-//! The tables, partitions and options that a BACKUP statement selects.
+//! Turns a backup request, from a statement or a schedule, into a job.
 
+mod acknowledged;
 pub mod objects;
 pub mod properties;
+
+use super::{KEEP_ON_LOCAL, simulate};
+use crate::backup::estimate::{self, PartitionEstimate};
+use crate::context::Context;
+use crate::repository::check_writable;
+use crate::repository::overlap::is_same;
+use coffer_fe_cluster::repositories::{within, within_more};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::catalog::job::BackupJob;
+use coffer_fe_meta::command::{Command, NewBackup, Outcome};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::lookup::job_in_the_way;
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{Backup, Objects};
+use coffer_proto::ids::JobId;
+use coffer_repo::PackPrefix;
+use coffer_repo::layout::{check_label, timestamp_text};
+use coffer_stdx::time::now_ms;
+use properties::BackupOptions;
+use std::time::Duration;
+
+/// How long it may read manifests and wait for backends.
+const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// What to back up, and where to.
+#[derive(Debug, Clone)]
+pub struct BackupRequest {
+    /// `None` if neither the statement nor the session names one, which is an error.
+    pub(crate) database: Option<String>,
+    pub(crate) label: String,
+    pub(crate) repository: String,
+    pub(crate) objects: Objects,
+    pub(crate) options: BackupOptions,
+}
+
+impl BackupRequest {
+    /// The request of a BACKUP statement in a session whose database is `current`.
+    pub fn from_statement(statement: &Backup, current: Option<&str>, default_timeout_s: u64) -> Result<BackupRequest> {
+        // Errors in the names are reported before those in the properties.
+        check_names(&statement.label.name, &statement.repository)?;
+        Ok(BackupRequest {
+            database: statement.label.database.as_deref().or(current).map(str::to_owned),
+            label: statement.label.name.clone(),
+            repository: statement.repository.clone(),
+            objects: statement.objects.clone(),
+            options: properties::for_backup(&statement.properties, default_timeout_s)?,
+        })
+    }
+}
+
+fn check_names(label: &str, repository: &str) -> Result<()> {
+    check_label(label)?;
+    if repository == KEEP_ON_LOCAL {
+        return Err(Error::not_supported(format!(
+            "backups to {KEEP_ON_LOCAL}, which stay on the backends, are not supported: CREATE REPOSITORY and back up there"
+        )));
+    }
+    Ok(())
+}
+
+/// Records the job and returns the warnings. The job continues in the background.
+pub async fn submit(context: &Context, request: &BackupRequest) -> Result<Vec<String>> {
+    let new = prepare(context, request).await?;
+    let warnings = new.warnings.clone();
+    if let Outcome::Created(job) = context.meta.propose(Command::CreateBackup(new)).await? {
+        context.lease_attempts.wait(JobId(job)).await;
+    }
+    Ok(warnings)
+}
+
+/// Runs the checks of a backup and returns what it would upload and reuse, by partition.
+pub async fn estimate(context: &Context, request: &BackupRequest) -> Result<Vec<PartitionEstimate>> {
+    let new = prepare(context, request).await?;
+    let mut state = context.meta.view(State::clone);
+    simulate(&mut state, &Command::CreateBackup(new))?;
+    let job = state.backups.values().next_back().ok_or_else(|| Error::bug("the planned backup has no record"))?;
+    let open = within("the repository", context.open(state.repository(&job.repository_name)?)).await?;
+    let planning = estimate::estimate(&state, &context.backends, &open, job);
+    within_more("a backend or the repository", ESTIMATE_TIMEOUT, planning).await
+}
+
+/// Runs every check of a backup and returns the job to propose.
+pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Result<NewBackup> {
+    let BackupRequest { label, options, .. } = request;
+    check_names(label, &request.repository)?;
+    let (repository, db, (objects, mut warnings)) = context.meta.view(|state| {
+        let repository = state.repository(&request.repository)?.clone();
+        let database = state.database_or_current(request.database.as_deref(), None)?;
+        if let Some(job) = state.running_job(database.id) {
+            return Err(job_in_the_way(&job, label));
+        }
+        check_writable(&repository)?;
+        if let Some(job) = taking(state, &repository, label) {
+            return Err(Error::already_exists(format!(
+                "Snapshot with name '{label}' already exist in repository {}, or soon will: job {} is backing up \
+                 database '{}' with that label; choose another label",
+                repository.name, job.id, job.db_name
+            )));
+        }
+        let finished = state.finished_part(database);
+        let (chosen, mut warnings) = objects::choose(&finished, &request.objects)?;
+        if !matches!(request.objects, Objects::On(_)) {
+            let unfinished = state.unfinished_tables().filter_map(|id| database.tables.get(&id));
+            warnings.extend(unfinished.map(|table| {
+                format!("table '{}' is left out unless its CREATE TABLE AS SELECT ends first", table.name)
+            }));
+        }
+        context.config.check_job_tablets(objects::tablet_count(&finished, &chosen))?;
+        Ok((repository, database.id, (chosen, warnings)))
+    })?;
+    let taken = within("the repository", async { context.open(&repository).await?.label_exists(label).await });
+    if taken.await? {
+        return Err(Error::already_exists(format!(
+            "Snapshot with name '{label}' already exist in repository {}",
+            repository.name
+        )));
+    }
+    if !options.metadata_only {
+        warnings.extend(acknowledged::seen(context, db, &objects).await);
+    }
+    let now_ms = now_ms();
+    let timestamp = context.meta.view(|state| free_timestamp(state, label, now_ms));
+    Ok(NewBackup {
+        db,
+        label: label.clone(),
+        repository: repository.id,
+        objects,
+        timestamp,
+        timeout_s: options.timeout_s,
+        pack_prefix: PackPrefix::random().to_string(),
+        now_ms,
+        metadata_only: options.metadata_only,
+        incremental: options.incremental,
+        warnings,
+    })
+}
+
+/// The job that is about to put a snapshot under this label. Two that begin at the same moment pass both; the one that is
+/// later at the end is cancelled then.
+fn taking<'s>(state: &'s State, repository: &Repository, label: &str) -> Option<&'s BackupJob> {
+    // One place may have several names here.
+    let is_there =
+        |job: &BackupJob| state.repositories.get(&job.repository).is_some_and(|other| is_same(repository, other));
+    let mut running = state.backups.values().filter(|job| !job.state.is_over() && job.label == label);
+    running.find(|job| is_there(job))
+}
+
+/// The second of `now_ms`, or the first one after it that no job we remember took for the same label: what a cancelled job
+/// left is removed by label and second.
+fn free_timestamp(state: &State, label: &str, now_ms: u64) -> String {
+    let taken = |text: &str| state.backups.values().any(|job| job.label == label && job.timestamp == text);
+    let mut seconds = (0u64..).map(|later| timestamp_text(now_ms + later * 1_000));
+    // Each job takes one second at most, so there is a free one.
+    seconds.find(|text| !taken(text)).unwrap_or_default()
+}

@@ -3,6 +3,8 @@
 //! Everything that can be refused is refused here, before anything is recorded. Ids are placeholders: the position of a
 //! partition, and of a tablet among all of its table; `apply` gives real ones.
 
+pub use crate::compat::in_plan::*;
+
 use super::compare::{counterpart, fits};
 use super::donors::Donors;
 use super::properties::{Options, Overwrite, Replicas};
@@ -271,17 +273,11 @@ fn properties(
     properties
 }
 
-/// Replicas that have files, over all targets: what is downloaded that many times.
-pub fn replicas_with_files(targets: &[RestoreTarget]) -> u64 {
-    let tablets = targets.iter().flat_map(|target| target.table.tablets());
-    let with_files = tablets.filter(|(partition, _)| partition.visible_version > FIRST_VERSION);
-    with_files.map(|(_, tablet)| tablet.replicas.len() as u64).sum()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::submit::restore::fixtures::table_meta;
+    use crate::submit::restore::sizes::replicas_with_files;
     use coffer_fe_meta::fixtures::{database, table};
     use coffer_proto::ids::BackendId;
 

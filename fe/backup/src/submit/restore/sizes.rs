@@ -4,7 +4,6 @@
 //! very large or cannot be read now. Then only the sums of the snapshot are known: enough to show how far a restore may be, but
 //! tables differ by orders of magnitude, so nothing is refused on them.
 
-use super::plan::replicas_with_files;
 use super::select::Selected;
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_meta::catalog::job::RestoreTarget;
@@ -169,6 +168,13 @@ pub fn check_room(backends: &Backends, shares: &BTreeMap<BackendId, Size>) -> Re
 fn room(disks: &[Disk]) -> u64 {
     let usable = disks.iter().filter(|disk| disk.usable);
     usable.map(|disk| disk.room_bytes.unwrap_or(disk.available_bytes)).sum()
+}
+
+/// Replicas that have files, over all targets: what is downloaded that many times.
+pub fn replicas_with_files(targets: &[RestoreTarget]) -> u64 {
+    let tablets = targets.iter().flat_map(|target| target.table.tablets());
+    let with_files = tablets.filter(|(partition, _)| partition.visible_version > FIRST_VERSION);
+    with_files.map(|(_, tablet)| tablet.replicas.len() as u64).sum()
 }
 
 #[cfg(test)]

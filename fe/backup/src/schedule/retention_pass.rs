@@ -1,10 +1,11 @@
 //! One retention pass of a schedule: list, expire, prune and record the result. Safe to interrupt and repeat.
 
-use crate::exec::context::Context;
-use crate::exec::{backup, repository};
-use coffer_fe_backup::schedule::properties::Options;
-use coffer_fe_backup::schedule::retention::{expired, series};
-use coffer_fe_backup::schedule::{ownership, statement, timing};
+use super::properties::Options;
+use super::retention::{expired, series};
+use super::{ownership, statement, timing};
+use crate::context::Context;
+use crate::repository::removal;
+use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::cluster;
 use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::command::{Command, ScheduleChange};
@@ -62,7 +63,7 @@ pub(super) async fn run(context: &Context, id: String) -> Result<bool> {
 
 async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mut Report) -> Result<()> {
     let record = repository_of(state, schedule)?;
-    let open = repository::within(REPOSITORY, repository::open(context, record)).await?;
+    let open = within(REPOSITORY, context.open(record)).await?;
     let listed = list(&open, schedule).await?;
     let news = ownership::after_listing(state, schedule, &listed);
     let ids = choose(state, schedule, listed, report)?;
@@ -74,12 +75,12 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
     for id in ids {
         check_unchanged(context, schedule).await?;
         // A lock can last for months, so this waits for the next run and not for a retry.
-        if let Some(lock) = repository::within(REPOSITORY, open.snapshot_lock(&id)).await? {
+        if let Some(lock) = within(REPOSITORY, open.snapshot_lock(&id)).await? {
             tracing::info!(schedule = %schedule.spec.name, snapshot = %id, lock, "keeping an expired snapshot");
             continue;
         }
-        let expiring = backup::expire(context, record, &open, &id);
-        let result = repository::within_more(REPOSITORY, EXPIRE_TIMEOUT, expiring).await;
+        let expiring = removal::expire(context, record, &open, &id);
+        let result = within_more(REPOSITORY, EXPIRE_TIMEOUT, expiring).await;
         match result.context(|| format!("expire snapshot {id}")) {
             Ok(()) => tracing::info!(schedule = %schedule.spec.name, snapshot = %id, "snapshot expired"),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -88,7 +89,7 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
         }
     }
     // Even if nothing expired now: an earlier pass may have stopped before its prune.
-    let pruned = backup::prune(context, record, false).await?;
+    let pruned = removal::prune(context, record, false).await?;
     match pruned.problems.first() {
         Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),
         None => Ok(()),
@@ -102,10 +103,10 @@ pub(super) fn repository_of<'a>(state: &'a State, schedule: &Schedule) -> Result
 /// The snapshots whose labels start with the schedule's name.
 pub(super) async fn list(open: &Repository, schedule: &Schedule) -> Result<Vec<Listed>> {
     let prefix = statement::label_part(&schedule.spec.name);
-    let mut labels = repository::within(REPOSITORY, open.labels()).await?;
+    let mut labels = within(REPOSITORY, open.labels()).await?;
     labels.retain(|label| label.starts_with(&prefix));
     let more = TIMEOUT_PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
-    repository::within_more(REPOSITORY, more, open.summaries(labels)).await
+    within_more(REPOSITORY, more, open.summaries(labels)).await
 }
 
 /// The expired snapshots of all pending databases. A problem with one database does not affect the others.

@@ -27,7 +27,7 @@ pub(super) fn check<'a>(wanted: &Repository, known: impl IntoIterator<Item = &'a
 }
 
 /// Whether two repositories of this cluster are one, whatever they are called here.
-pub(in crate::exec) fn is_same(one: &Repository, other: &Repository) -> bool {
+pub(crate) fn is_same(one: &Repository, other: &Repository) -> bool {
     one.id == other.id || matches!((folder(one), folder(other)), (Ok(one), Ok(other)) if one == other)
 }
 
@@ -42,9 +42,10 @@ fn folder(repository: &Repository) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exec::repository::sample::repository;
+
     use coffer_fe_meta::catalog::cluster::Access;
     use coffer_fe_meta::error::ErrorKind;
+    use coffer_fe_meta::fixtures::repository;
 
     fn at(location: &str, remote_name: &str) -> Repository {
         Repository { remote_name: remote_name.to_owned(), ..repository(Access::S3, location, &[]) }

@@ -14,7 +14,7 @@ const MAX_LISTED: u64 = 10_000;
 
 /// What SHOW prints.
 #[derive(Debug, Serialize)]
-pub(super) struct Directory {
+pub struct Directory {
     /// The folder of the repository below its location.
     root: String,
     /// Paths below it.
@@ -71,7 +71,7 @@ type Tablets = BTreeMap<u64, Vec<Tablet>>;
 
 impl Directory {
     /// Of this snapshot.
-    pub(super) async fn read(repository: &Repository, id: &SnapshotId, info: &SnapshotInfo) -> Result<Directory> {
+    pub async fn read(repository: &Repository, id: &SnapshotId, info: &SnapshotInfo) -> Result<Directory> {
         let root = repository.layout().root();
         let below = |path: &str| path.strip_prefix(root).unwrap_or(path).trim_start_matches('/').to_owned();
         let own = repository.objects(id).await?;

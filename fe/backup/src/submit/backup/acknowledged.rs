@@ -1,7 +1,7 @@
 //! Loads that were acknowledged before a BACKUP, and cannot be seen yet: a backup has what can be seen.
 
-use crate::exec::context::Context;
-use coffer_fe_backup::submit::backup::objects::Chosen;
+use crate::context::Context;
+use crate::submit::backup::objects::Chosen;
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::{DbId, PartitionId};

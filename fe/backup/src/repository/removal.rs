@@ -4,9 +4,10 @@
 //! removed when the statement is given again, see `coffer_repo`. An unfinished backup beside a complete one of its label, which
 //! SHOW SNAPSHOT does not tell of, goes along if it may, and stays if somebody may still be writing it.
 
-use crate::exec::answer::{Answer, Done};
-use crate::exec::context::Context;
-use crate::exec::repository;
+use super::check_writable;
+use super::overlap::is_same;
+use crate::context::Context;
+use coffer_fe_cluster::repositories::{within, within_more};
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Context as _, Error, ErrorKind, Result};
 use coffer_fe_meta::jobs::{JobKind, JobRef};
@@ -20,8 +21,8 @@ use std::time::Duration;
 /// How long one statement removes before it gives up; the next one goes on.
 const REMOVE_WITHIN: Duration = Duration::from_secs(1_800);
 
-/// DROP SNAPSHOT.
-pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result<Answer> {
+/// DROP SNAPSHOT. Returns the warnings.
+pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result<Vec<String>> {
     let label = statement.label.as_str();
     layout::check_label(label)?;
     let repository = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
@@ -61,11 +62,11 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
         )
     };
     warnings.extend(kept.map(warning));
-    Ok(Answer::Done(Done { warnings, ..Done::default() }))
+    Ok(warnings)
 }
 
 /// Drops a snapshot and leaves its objects to [`prune`]. `Conflict` if it is held or in use.
-pub(in crate::exec) async fn expire(
+pub(crate) async fn expire(
     context: &Context,
     repository: &Repository,
     open: &coffer_repo::Repository,
@@ -79,25 +80,18 @@ pub(in crate::exec) async fn expire(
 }
 
 /// Deletes what no snapshot or running job needs, or with `dry_run` only reports it.
-pub(in crate::exec) async fn prune(context: &Context, repository: &Repository, dry_run: bool) -> Result<PruneReport> {
+pub async fn prune(context: &Context, repository: &Repository, dry_run: bool) -> Result<PruneReport> {
     check_writable(repository)?;
-    let open = repository::within("the repository", repository::open(context, repository)).await?;
-    let report = repository::within_more("the repository", REMOVE_WITHIN, open.prune(&remover(context), dry_run)).await;
+    let open = within("the repository", context.open(repository)).await?;
+    let report = within_more("the repository", REMOVE_WITHIN, open.prune(&remover(context), dry_run)).await;
     let report = report.context(|| format!("prune repository {}", repository.name))?;
     let bytes: u64 = report.items.iter().filter(|item| item.deleted).map(|item| item.bytes).sum();
     tracing::info!(repository = %repository.name, dry_run, bytes, problems = report.problems.len(), "repository pruned");
     Ok(report)
 }
 
-fn check_writable(repository: &Repository) -> Result<()> {
-    if repository.read_only {
-        return Err(Error::denied(format!("Repository {} is read only", repository.name)));
-    }
-    Ok(())
-}
-
 fn remover(context: &Context) -> Remover {
-    context.meta.view(|state| context.jobs.remover(state, now_ms()))
+    context.meta.view(|state| context.lease_attempts.remover(state, now_ms()))
 }
 
 /// The snapshots that a statement is about.
@@ -132,11 +126,11 @@ async fn choose(
     (label, timestamp): (&str, Option<&str>),
 ) -> Result<(coffer_repo::Repository, Chosen)> {
     let looking = async {
-        let open = repository::open(context, repository).await?;
+        let open = context.open(repository).await?;
         let chosen = Chosen::of(&open.snapshots_of(label).await?, timestamp)?;
         Ok((open, chosen))
     };
-    let (open, chosen) = repository::within("the repository", looking).await?;
+    let (open, chosen) = within("the repository", looking).await?;
     if chosen.meant.is_empty() {
         let at = timestamp.map(|timestamp| format!(" of {timestamp}")).unwrap_or_default();
         let name = &repository.name;
@@ -164,9 +158,8 @@ async fn remove(
 
 /// Whether no job reads or writes the snapshot. A finished backup does neither; a cancelled one still removes its files.
 fn free(state: &State, repository: &Repository, id: &SnapshotId) -> Result<()> {
-    let same_place = |other: RepositoryId| {
-        state.repositories.get(&other).is_some_and(|other| repository::is_same(repository, other))
-    };
+    let same_place =
+        |other: RepositoryId| state.repositories.get(&other).is_some_and(|other| is_same(repository, other));
     let uses = |job: &JobRef<'_>| {
         job.uses_snapshot()
             && same_place(job.repository())

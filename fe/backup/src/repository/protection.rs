@@ -75,7 +75,7 @@ pub(super) fn check_lock(repository: &Repository) -> Result<()> {
 }
 
 /// Replaces the master key by the property that a statement would give.
-pub(super) fn hide_master_key(properties: &mut Properties) {
+pub fn hide_master_key(properties: &mut Properties) {
     properties.remove(MASTER_KEY);
     if properties.remove(CIPHER).is_some() && !properties.contains_key(KEY_FILE) {
         properties.insert(PASSPHRASE.to_owned(), MASK.to_owned());

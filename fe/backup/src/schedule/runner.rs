@@ -1,10 +1,11 @@
 //! The leader's loop for backup schedules. Each planned step is its own task, so a slow repository does not stall the loop.
 
-use super::retention;
-use crate::exec::context::Context;
-use crate::exec::{backup, global};
-use coffer_fe_backup::schedule::planner::{Planner, Step, Task};
-use coffer_fe_backup::schedule::{rotation, statement};
+use super::planner::{Planner, Step, Task};
+use super::retention_pass;
+use super::{rotation, statement};
+use crate::context::Context;
+use crate::global;
+use crate::submit::backup;
 use coffer_fe_meta::catalog::schedule::GLOBAL;
 use coffer_fe_meta::command::{Command, ScheduleChange, VerifyChange};
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
@@ -21,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_RETENTION_PASSES: usize = 4;
 
 /// Run the schedules whenever this frontend leads, until `shutdown`.
-pub(crate) async fn run(context: Context, shutdown: Shutdown) {
+pub async fn run(context: Context, shutdown: Shutdown) {
     let supervise = || async {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -73,7 +74,7 @@ async fn perform(context: Context, task: Task, planned_ms: u64, passes: Arc<Sema
         Step::Verify => verify(&context, &task, planned_ms).await,
         Step::Retain { .. } => {
             let _permit = passes.acquire().await;
-            retention::run(&context, task.schedule.clone()).await
+            retention_pass::run(&context, task.schedule.clone()).await
         }
     };
     if let Err(error) = &result {
@@ -108,7 +109,7 @@ async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, pla
     if database == GLOBAL {
         let (label, tag) = statement::global(schedule, planned_ms, nonce);
         let done = ScheduleChange::GlobalDone { ticket, label: label.clone(), sequence: tag.sequence };
-        global::write(
+        global::execute::write(
             context,
             state.repository(&statement::repository_name(&state, &schedule.spec))?,
             &label,
@@ -117,10 +118,13 @@ async fn submit(context: &Context, task: &Task, database: &str, ticket: u64, pla
         .await?;
         return propose(context, task, done, now_ms()).await.map(|()| true);
     }
-    let Some(request) = statement::backup(&state, schedule, database, planned_ms, nonce)? else { return Ok(false) };
-    let new = backup::prepare(context, None, &request).await?;
+    let timeout_s = context.config.job_timeout_s.get();
+    let Some(request) = statement::request(&state, schedule, database, planned_ms, nonce, timeout_s)? else {
+        return Ok(false);
+    };
+    let new = backup::prepare(context, &request).await?;
     propose(context, task, ScheduleChange::Start { ticket, backup: Box::new(new) }, now_ms()).await?;
-    tracing::info!(database, label = %request.label.name, "scheduled backup started");
+    tracing::info!(database, label = %request.label, "scheduled backup started");
     Ok(true)
 }
 

@@ -1,11 +1,11 @@
 //! Resolves both forms of RESTORE to a repository, a snapshot and a target database.
 
-use crate::exec::backup::{KEEP_ON_LOCAL, snapshots};
-use crate::exec::context::Context;
-use crate::exec::session::Session;
-use crate::exec::{names, repository};
-use coffer_fe_backup::submit::restore::properties::{self, Options};
-use coffer_fe_backup::submit::restore::{as_of, choose, own_history};
+use super::properties::{self, Options};
+use super::{as_of, choose, own_history};
+use crate::context::Context;
+use crate::repository::list_all;
+use crate::submit::KEEP_ON_LOCAL;
+use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, ErrorKind, Result};
 use coffer_fe_meta::lookup::job_in_the_way;
@@ -15,8 +15,10 @@ use coffer_proto::ids::DbId;
 use coffer_repo::SnapshotId;
 
 /// A RESTORE whose names are resolved.
-pub(super) struct Request<'a> {
+pub struct RestoreRequest<'a> {
     pub(super) repository: Repository,
+    /// The handle, if choosing the snapshot has opened the repository.
+    pub(super) open: Option<coffer_repo::Repository>,
     pub(super) snapshot: SnapshotId,
     /// The database that the snapshot must be of.
     pub(super) source: Option<&'a str>,
@@ -34,22 +36,31 @@ pub(super) enum Target {
     Missing(String),
 }
 
-/// Resolves RESTORE SNAPSHOT.
-pub(super) async fn by_label<'a>(context: &Context, session: &Session, statement: &'a Restore) -> Result<Request<'a>> {
+/// Resolves RESTORE SNAPSHOT in a session whose database is `current`.
+pub async fn by_label<'a>(
+    context: &Context,
+    current: Option<&str>,
+    statement: &'a Restore,
+) -> Result<RestoreRequest<'a>> {
     let label = statement.label.name.as_str();
     let (repository, options) = repository_and_options(context, &statement.repository, &statement.properties)?;
     let target = context.meta.view(|state| match statement.label.database.as_deref() {
         Some(name) => target(state, name, label),
-        None => idle(state, state.database_or_current(None, session.database.as_deref())?.id, label),
+        None => idle(state, state.database_or_current(None, current)?.id, label),
     })?;
-    let snapshot = if options.timestamp.is_empty() {
-        let listing = async { repository::open(context, &repository).await?.snapshots_of(label).await };
-        choose::only(&repository::within("the repository", listing).await?, label, &repository.name)?
+    let (open, snapshot) = if options.timestamp.is_empty() {
+        let listing = async {
+            let open = context.open(&repository).await?;
+            open.snapshots_of(label).await.map(|found| (open, found))
+        };
+        let (open, found) = within("the repository", listing).await?;
+        (Some(open), choose::only(&found, label, &repository.name)?)
     } else {
-        SnapshotId::new(label, &options.timestamp).map_err(|error| no_info(label, &error))?
+        (None, SnapshotId::new(label, &options.timestamp).map_err(|error| no_info(label, &error))?)
     };
-    Ok(Request {
+    Ok(RestoreRequest {
         repository,
+        open,
         snapshot,
         source: statement.source.as_deref(),
         target,
@@ -60,25 +71,21 @@ pub(super) async fn by_label<'a>(context: &Context, session: &Session, statement
     })
 }
 
-/// Resolves RESTORE DATABASE.
-pub(super) async fn by_time<'a>(
-    context: &Context,
-    session: &Session,
-    statement: &'a RestoreDatabase,
-) -> Result<Request<'a>> {
+/// Resolves RESTORE DATABASE. AS OF is read in the time zone `zone`.
+pub async fn by_time<'a>(context: &Context, zone: &str, statement: &'a RestoreDatabase) -> Result<RestoreRequest<'a>> {
     let (repository, options) = repository_and_options(context, &statement.repository, &statement.properties)?;
     if !options.timestamp.is_empty() {
         return Err(Error::invalid("RESTORE DATABASE does not take backup_timestamp; use AS OF or RESTORE SNAPSHOT"));
     }
-    let zone = session.variables.get("time_zone").map_or("UTC", String::as_str);
     let until_ms = statement.as_of.as_deref().map(|text| as_of::parse(text, zone)).transpose()?;
-    let (all, strays) = snapshots::all(context, &repository).await?;
+    let (open, (all, strays)) = list_all(context, &repository).await?;
     let wanted = own_history::Wanted { repository: &repository, database: &statement.source, until_ms };
     let choice = own_history::choose(&context.meta.view(State::clone), all, wanted, coffer_stdx::time::now_ms())?;
     own_history::check_strays(&strays, &choice, wanted)?;
     let target = context.meta.view(|state| target(state, &statement.target, choice.id.label()))?;
-    Ok(Request {
+    Ok(RestoreRequest {
         repository,
+        open: Some(open),
         snapshot: choice.id,
         source: Some(statement.source.as_str()),
         target,
@@ -103,7 +110,7 @@ fn target(state: &State, name: &str, label: &str) -> Result<Target> {
         return idle(state, database.id, label);
     }
     coffer_fe_sql::names::check_database(name)?;
-    names::check_not_reserved(name)?;
+    coffer_fe_sql::names::check_not_reserved(name)?;
     Ok(Target::Missing(name.to_owned()))
 }
 

@@ -5,7 +5,7 @@
 
 use super::properties::REMOTE_NAME;
 use super::{overlap, store};
-use crate::exec::context::Context;
+use crate::context::Context;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_store::Store;
@@ -87,8 +87,9 @@ fn choose(name: &str, found: &[String], mapped: &[Repository]) -> Result<String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exec::repository::sample::repository;
+
     use coffer_fe_meta::catalog::cluster::Access;
+    use coffer_fe_meta::fixtures::repository;
 
     fn chosen(found: &[&str], mapped: &[&str]) -> Result<String> {
         let known = |folder: &&str| Repository {

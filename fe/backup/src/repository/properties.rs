@@ -12,7 +12,7 @@ pub(super) const UPLOAD: &str = "max_upload_bytes_per_second";
 /// Out of the storage; stronger than [`BOTH`].
 pub(super) const DOWNLOAD: &str = "max_download_bytes_per_second";
 /// The name that a repository has at its location, where another cluster may have given it.
-pub(super) const REMOTE_NAME: &str = "remote_name";
+pub const REMOTE_NAME: &str = "remote_name";
 /// Remove the repository that is at the location before one is created there.
 pub(super) const DELETE_IF_EXISTS: &str = "delete_if_exists";
 /// What the classic broker calls properties of S3 and of Baidu's storage, and what our processes do.
@@ -66,7 +66,7 @@ pub fn of_broker(properties: Properties) -> Result<RateChange> {
 }
 
 /// Limits as they are written.
-pub(super) fn written(limits: Option<RateLimits>) -> Properties {
+pub fn written(limits: Option<RateLimits>) -> Properties {
     let pairs = limits.map(|limits| [(UPLOAD, limits.upload), (DOWNLOAD, limits.download)]);
     pairs.into_iter().flatten().map(|(key, limit)| (key.to_owned(), limit.to_string())).collect()
 }

@@ -9,10 +9,11 @@
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, removal, translated};
 use super::protection::{check_lock, check_names, key_file_warning, take_credential};
-use super::{connect, folder, overlap, store, target, within};
-use crate::exec::answer::{Answer, Done};
-use crate::exec::context::Context;
+use super::{folder, overlap, store};
+use crate::context::Context;
 use coffer_fe_cluster::protection::{CIPHER, KEY_FILE, MASTER_KEY, PASSPHRASE, key_properties, object_lock};
+use coffer_fe_cluster::repositories::Purpose;
+use coffer_fe_cluster::repositories::{target, within};
 use coffer_fe_meta::catalog::cluster::{Access, Repository};
 use coffer_fe_meta::command::{AlteredRepository, Command, NewRepository};
 use coffer_fe_meta::error::{Context as _, Error, Result};
@@ -29,8 +30,17 @@ use std::time::Duration;
 /// So long DROP REPOSITORY waits for the clean-up after cancelled backups.
 const CLEAN_WITHIN: Duration = Duration::from_secs(10);
 
+/// The result of CREATE REPOSITORY.
+#[derive(Debug, Default)]
+pub struct Created {
+    /// Says which existing repository was attached; empty otherwise.
+    pub info: String,
+    /// Warnings for the client.
+    pub warnings: Vec<String>,
+}
+
 /// CREATE [READ ONLY] REPOSITORY.
-pub async fn create(context: &Context, statement: CreateRepository) -> Result<Answer> {
+pub async fn create(context: &Context, statement: CreateRepository) -> Result<Created> {
     let if_not_exists = statement.if_not_exists;
     context.meta.view(|state| check_names(state, &statement.properties))?;
     let (mut wanted, given, removes) = wanted(statement)?;
@@ -44,7 +54,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<An
         }
     })?;
     if is_known && if_not_exists {
-        return Ok(Answer::ok());
+        return Ok(Created::default());
     }
     if is_known {
         return Err(Error::already_exists(format!("repository with same name already exist: {}", wanted.name)));
@@ -85,7 +95,7 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<An
     context.meta.propose(Command::CreateRepository(new)).await?;
     // Whoever wants another repository there has to hear that this is the one that exists.
     warnings.extend((!info.is_empty()).then(|| info.clone()));
-    Ok(Answer::Done(Done { affected: 0, warnings, info }))
+    Ok(Created { info, warnings })
 }
 
 /// The repository a statement describes, the name that it says the repository has at its location, and whether what is
@@ -212,8 +222,8 @@ async fn prove(
     Ok((open, Opened::Attached))
 }
 
-/// ALTER REPOSITORY.
-pub async fn alter(context: &Context, name: &str, properties: Properties) -> Result<Answer> {
+/// ALTER REPOSITORY. Returns the warnings.
+pub async fn alter(context: &Context, name: &str, properties: Properties) -> Result<Vec<String>> {
     let found = context.meta.view(|state| state.find_repository(name).cloned());
     let repository = found.ok_or_else(|| Error::not_found(format!("Repository does not exist: {name}")))?;
     context.meta.view(|state| check_names(state, &properties))?;
@@ -273,7 +283,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     let properties = context.backends.vault().seal(&properties)?;
     let change = AlteredRepository { repository: repository.id, properties, limits };
     context.meta.propose(Command::AlterRepository(change)).await?;
-    Ok(Answer::Done(Done { warnings, ..Done::default() }))
+    Ok(warnings)
 }
 
 /// A warning for each accepted property that has no effect, although it was probably meant to have one.
@@ -297,7 +307,7 @@ fn altered(repository: &Repository, changes: &Properties) -> Repository {
 
 /// It must be there already, and take what jobs do.
 async fn prove_again(context: &Context, altered: &Repository) -> Result<coffer_repo::Repository> {
-    let (store, credential) = connect(context, altered).await?;
+    let (store, credential) = context.repositories().connect(altered, Purpose::Statement).await?;
     let (name, lock) = (&altered.remote_name, object_lock(&altered.properties)?);
     let open = coffer_repo::Repository::open_with(store.clone(), name, &credential).await?;
     if !altered.read_only {
@@ -320,11 +330,11 @@ async fn unlock(context: &Context, repository: &Repository, credential: &Credent
 
 /// DROP REPOSITORY. Backups that were cancelled a moment ago get some time to remove what they wrote; then it is told what
 /// they leave.
-pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Answer> {
+pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<String>> {
     let Some(repository) = context.meta.view(|state| state.find_repository(name).map(|repository| repository.id))
     else {
         let unknown = || Error::not_found(format!("Repository does not exist: {name}"));
-        return if if_exists { Ok(Answer::ok()) } else { Err(unknown()) };
+        return if if_exists { Ok(Vec::new()) } else { Err(unknown()) };
     };
     let mut applied = context.meta.applied();
     let cleaned = async {
@@ -338,7 +348,7 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Answ
     let _ = tokio::time::timeout(CLEAN_WITHIN, cleaned).await;
     let warnings = context.meta.view(|state| left(state, repository));
     context.meta.propose(Command::DropRepository { repository, leave: true }).await?;
-    Ok(Answer::Done(Done { warnings, ..Done::default() }))
+    Ok(warnings)
 }
 
 /// What cancelled backups have not removed from a repository yet, in words. Jobs that run are for `apply` to refuse.
@@ -358,8 +368,9 @@ fn left(state: &State, repository: RepositoryId) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exec::repository::sample::repository;
+
     use coffer_fe_meta::catalog::rate::RateLimits;
+    use coffer_fe_meta::fixtures::repository;
     use futures::TryStreamExt as _;
 
     fn create(access: RepositoryAccess, location: &str, pairs: &[(&str, &str)]) -> CreateRepository {

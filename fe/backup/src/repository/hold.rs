@@ -1,25 +1,23 @@
 //! ALTER SNAPSHOT: sets or releases a hold. Holds are stored in the repository, so every cluster respects them.
 
-use crate::exec::answer::Answer;
-use crate::exec::context::Context;
-use crate::exec::repository;
+use super::check_writable;
+use crate::context::Context;
+use coffer_fe_cluster::repositories::within;
 use coffer_fe_meta::error::{Context as _, Error, Result};
 use coffer_fe_sql::ast::{AlterSnapshot, Properties};
 use coffer_repo::{SnapshotId, SnapshotStatus, layout};
 
-/// ALTER SNAPSHOT.
-pub(in crate::exec) async fn alter_snapshot(context: &Context, statement: &AlterSnapshot) -> Result<Answer> {
+/// ALTER SNAPSHOT. Returns the number of snapshots that it applied to.
+pub async fn alter_snapshot(context: &Context, statement: &AlterSnapshot) -> Result<u64> {
     let (label, timestamp) = (statement.label.as_str(), statement.timestamp.as_deref());
     layout::check_label(label)?;
     timestamp.map_or(Ok(()), layout::check_timestamp)?;
     let hold = wants_hold(&statement.properties)?;
     let repository = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
     let name = &repository.name;
-    if repository.read_only {
-        return Err(Error::denied(format!("Repository {name} is read only")));
-    }
-    let open = repository::within("the repository", repository::open(context, &repository)).await?;
-    let mut found = repository::within("the repository", open.summaries(vec![label.to_owned()])).await?;
+    check_writable(&repository)?;
+    let open = within("the repository", context.open(&repository)).await?;
+    let mut found = within("the repository", open.summaries(vec![label.to_owned()])).await?;
     found.retain(|one| timestamp.is_none_or(|wanted| wanted == one.entry.timestamp));
     // A held snapshot that lost its info can still be released.
     found.retain(|one| one.entry.status != SnapshotStatus::Incomplete || (one.held && !hold));
@@ -31,11 +29,11 @@ pub(in crate::exec) async fn alter_snapshot(context: &Context, statement: &Alter
     }
     for one in &found {
         let id = SnapshotId::new(label, &one.entry.timestamp)?;
-        let changed = repository::within("the repository", open.set_hold(&id, hold)).await;
+        let changed = within("the repository", open.set_hold(&id, hold)).await;
         changed.context(|| format!("change the hold of snapshot {id} in repository {name}"))?;
         tracing::info!(repository = %name, snapshot = %id, hold, "snapshot hold changed");
     }
-    Ok(Answer::affected(found.len() as u64, ""))
+    Ok(found.len() as u64)
 }
 
 fn wants_hold(properties: &Properties) -> Result<bool> {

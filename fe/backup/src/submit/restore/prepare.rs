@@ -1,14 +1,15 @@
 //! Reads a snapshot's description and plans its restore, without changing anything.
 
-use super::request::{Request, Target, no_info};
-use crate::exec::backup::{simulate, snapshots};
-use crate::exec::context::Context;
-use crate::exec::repository;
-use crate::placement::living;
-use coffer_fe_backup::submit::restore::donors::{Donors, cluster_hash};
-use coffer_fe_backup::submit::restore::properties::Options;
-use coffer_fe_backup::submit::restore::select::{Selected, SelectedView};
-use coffer_fe_backup::submit::restore::{plan, readers, select, sizes, warnings};
+use super::donors::{Donors, cluster_hash};
+use super::properties::Options;
+use super::request::{RestoreRequest, Target, no_info};
+use super::select::{Selected, SelectedView};
+use super::{plan, readers, select, sizes, warnings};
+use crate::context::Context;
+use crate::repository::details;
+use crate::submit::simulate;
+use coffer_fe_cluster::repositories::{numbered, within};
+use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::catalog::database::{Database, portable};
 use coffer_fe_meta::catalog::job::{RestoreOptions, RestoreTarget, RestoreView, TransferPlan};
@@ -18,32 +19,35 @@ use coffer_fe_meta::definition::Definition;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
+use coffer_fe_schema::placement::Places;
 use coffer_fe_schema::properties::REPLICATION_NUM;
 use coffer_proto::ids::DbId;
 use coffer_repo::{Content, Listed, SnapshotId, SnapshotInfo, SnapshotMeta, ViewSummary};
 use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Most restores have ended after a day. What a table with dynamic partitions would drop by then is kept.
 const USUALLY_ENDS_WITHIN_MS: u64 = 86_400_000;
 
 /// A restore that is ready to be proposed or explained.
-pub(super) struct Prepared {
-    pub(super) new: NewRestore,
-    pub(super) repository: Repository,
+pub struct Prepared {
+    /// The job.
+    pub new: NewRestore,
+    pub(super) open: coffer_repo::Repository,
     /// Creates the database first. `new.db` is then valid only in `catalog`.
-    pub(super) new_database: Option<Command>,
+    pub new_database: Option<Command>,
     /// The copy of the catalog that the plan is based on, including the new database.
-    pub(super) catalog: State,
+    pub catalog: State,
     /// `None` if `new.bytes` is an estimate.
-    pub(super) sizes: Option<sizes::Sizes>,
+    pub sizes: Option<sizes::Sizes>,
     /// The share of `new.bytes` that backends can probably link.
-    pub(super) reusable: u64,
+    pub reusable: u64,
 }
 
 impl Prepared {
     /// Fails if the state machine would refuse the job.
-    pub(super) fn check(&self) -> Result<()> {
+    pub fn check(&self) -> Result<()> {
         let command = Command::CreateRestore(self.new.clone());
         feature_version::check(&self.catalog, &command)?;
         simulate(&mut self.catalog.clone(), &command).map(drop)
@@ -51,31 +55,24 @@ impl Prepared {
 }
 
 /// Plans the restore and checks it against the catalog and the backends.
-pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<Prepared> {
-    let Request { repository, snapshot, source, target, objects, properties, options, mut warnings } = request;
+pub async fn prepare(context: &Context, request: RestoreRequest<'_>) -> Result<Prepared> {
+    let RestoreRequest { repository, open, snapshot, source, target, objects, properties, options, mut warnings } =
+        request;
     let label = snapshot.label();
-    let Described { open, info, meta, listed } = read(context, &repository, &snapshot).await?;
-    if info.is_global() {
-        return Err(Error::invalid(format!("snapshot {label} is a global snapshot; use RESTORE GLOBAL SNAPSHOT")));
-    }
+    let Described { open, info, meta, listed } = read(context, &repository, open, &snapshot).await?;
+    check_source(&info, label, source)?;
     let damage = listed.as_ref().and_then(|listed| listed.health.damage());
     warnings.extend(damage.map(|damage| format!("snapshot {label} has known damage: {damage}")));
     let saved = listed.and_then(|listed| listed.summary).map(|found| portable(&found.database_properties));
     let saved = saved.unwrap_or_default();
-    if let Some(source) = source.filter(|source| *source != info.database) {
-        return Err(Error::invalid(format!(
-            "snapshot {label} is a backup of database '{}', not of '{source}'",
-            info.database
-        )));
-    }
     warnings.extend(select::nothing_excluded(&meta, objects, label));
     let (mut selected, selected_views) = select::select(meta, objects, label)?;
     selected.iter_mut().for_each(|one| one.without_rows = info.content == Content::MetadataOnly);
     let partitions = selected.iter().flat_map(|one| &one.table.partitions);
     context.config.check_job_tablets(partitions.map(|partition| partition.tablets.len()).sum())?;
     let objects = describe(&info, &selected, &selected_views)?;
-    let listing =
-        sizes::list(&open, &info, &selected, repository::REPOSITORY_WITHIN).await.map_err(repository::numbered)?;
+    let timeout = Duration::from_millis(Timeouts::current().repository_ms);
+    let listing = sizes::list(&open, &info, &selected, timeout).await.map_err(numbered)?;
     let sizes = listing.as_ref().map(sizes::by_tablet);
     let mut catalog = context.meta.view(State::clone);
     let (db, new_database) = target_database(&mut catalog, target, saved, options.mirror, &mut warnings)?;
@@ -89,7 +86,8 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
     let reusing = transfer.as_ref().filter(|_| !options.force_download);
     let donors = reusing.map(|plan| Donors::find(&catalog, database, &selected, plan, &reported)).unwrap_or_default();
     let backends = catalog.backends.values().filter(|backend| !backend.decommissioned).count();
-    let cluster = &mut plan::Cluster { places: &mut living(&context.backends, &catalog), backends, donors: &donors };
+    let places = &mut Places::living(&catalog, |backend| context.backends.disk_space(backend));
+    let cluster = &mut plan::Cluster { places, backends, donors: &donors };
     let targets = plan::targets_in(selected.clone(), database, &options, cluster)?;
     let wanted = Wanted { from: &info.database, tables: &selected, views: &selected_views };
     let Planned { targets, views, mut after } = planned(&catalog, database, &wanted, targets, &options, &mut warnings)?;
@@ -129,7 +127,21 @@ pub(super) async fn prepare(context: &Context, request: Request<'_>) -> Result<P
         options: after,
         warnings,
     };
-    Ok(Prepared { new, repository, new_database, catalog, sizes, reusable })
+    Ok(Prepared { new, open, new_database, catalog, sizes, reusable })
+}
+
+/// Refuses a global snapshot, and a snapshot of another database than `source`.
+fn check_source(info: &SnapshotInfo, label: &str, source: Option<&str>) -> Result<()> {
+    if info.is_global() {
+        return Err(Error::invalid(format!("snapshot {label} is a global snapshot; use RESTORE GLOBAL SNAPSHOT")));
+    }
+    if let Some(source) = source.filter(|source| *source != info.database) {
+        return Err(Error::invalid(format!(
+            "snapshot {label} is a backup of database '{}', not of '{source}'",
+            info.database
+        )));
+    }
+    Ok(())
 }
 
 /// The RestoreObjs column.
@@ -140,7 +152,7 @@ fn describe(info: &SnapshotInfo, tables: &[Selected], views: &[SelectedView]) ->
         .collect();
     let chosen = |name: &str| views.iter().any(|one| one.view.name == name);
     let views: Vec<&ViewSummary> = info.views.iter().filter(|view| chosen(&view.name)).collect();
-    snapshots::json(info, &tables, &views)
+    details::json(info, &tables, &views)
 }
 
 /// The database to restore into, and the command that creates it if it is missing. That command is applied to `catalog`.
@@ -267,14 +279,22 @@ struct Described {
     listed: Option<Listed>,
 }
 
-async fn read(context: &Context, repository: &Repository, snapshot: &SnapshotId) -> Result<Described> {
+async fn read(
+    context: &Context,
+    repository: &Repository,
+    open: Option<coffer_repo::Repository>,
+    snapshot: &SnapshotId,
+) -> Result<Described> {
     let reading = async {
-        let open = repository::open(context, repository).await?;
+        let open = match open {
+            Some(open) => open,
+            None => context.open(repository).await?,
+        };
         let info = open.read_info(snapshot).await?;
         let meta = open.read_meta(&info).await?;
         let of_label = open.summaries(vec![info.label.clone()]).await?;
         let listed = of_label.into_iter().find(|one| one.entry.timestamp == info.timestamp);
         Ok::<_, Error>(Described { open, info, meta, listed })
     };
-    repository::within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
+    within("the repository", reading).await.map_err(|error| no_info(snapshot.label(), &error))
 }

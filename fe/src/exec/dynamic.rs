@@ -1,10 +1,8 @@
 //! Dynamic partitions: tables that get partitions ahead of time and lose those that are too old.
 //!
 //! What a table wants is in its properties ([`spec`]); what is to be done at a given moment is a pure function of those,
-//! its partitions and that moment ([`plan`]); the leader does it ([`scheduler`]), partition by partition through the log. A
+//! its partitions and that moment ([`plan`]); the leader does it (`partition_scheduler`), partition by partition through the log. A
 //! crash in between leaves some of them done; the next look does the rest. Dropped partitions go to the recycle bin.
-
-pub(crate) mod scheduler;
 
 pub(crate) use coffer_fe_schema::dynamic::spec::{is_on, is_wanted};
 
@@ -50,11 +48,11 @@ impl Dynamics {
         self.lock().get(&table).cloned().unwrap_or_default()
     }
 
-    fn note(&self, table: TableId, change: impl FnOnce(&mut Seen)) {
+    pub(super) fn note(&self, table: TableId, change: impl FnOnce(&mut Seen)) {
         change(self.lock().entry(table).or_default());
     }
 
-    fn keep(&self, known: impl Fn(TableId) -> bool) {
+    pub(super) fn keep(&self, known: impl Fn(TableId) -> bool) {
         self.lock().retain(|table, _| known(*table));
     }
 }

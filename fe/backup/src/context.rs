@@ -1,0 +1,30 @@
+//! The frontend handles that backup operations need.
+
+use crate::job::lease::LeaseAttempts;
+use coffer_fe_cluster::backends::Backends;
+use coffer_fe_cluster::config::Config;
+use coffer_fe_cluster::repositories::{Purpose, Repositories};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_raft::Meta;
+use coffer_stdx::Result;
+use std::sync::Arc;
+
+/// What statements, schedules and jobs work with; see [`Jobs::context`](crate::Jobs::context). Cheap to clone.
+#[derive(Clone)]
+pub struct Context {
+    pub(crate) meta: Meta,
+    pub(crate) backends: Backends,
+    pub(crate) config: Arc<Config>,
+    pub(crate) lease_attempts: LeaseAttempts,
+}
+
+impl Context {
+    pub(crate) fn repositories(&self) -> Repositories<'_> {
+        Repositories::new(&self.meta, &self.backends, &self.config)
+    }
+
+    /// Opens a repository for a statement or a schedule step. Callers apply a timeout.
+    pub async fn open(&self, repository: &Repository) -> Result<coffer_repo::Repository> {
+        self.repositories().open(repository, Purpose::Statement).await
+    }
+}

@@ -1,0 +1,122 @@
+//! BACKUP GLOBAL SNAPSHOT and RESTORE GLOBAL SNAPSHOT. They move little data, so they run to completion without a job.
+
+use super::{Change, Content, Options};
+use crate::context::Context;
+use crate::repository::check_writable;
+use crate::submit::backup::properties::{lower_keys, none_left};
+use crate::submit::restore::choose;
+use crate::submit::simulate;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::account::Privilege;
+use coffer_fe_meta::account::Who;
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_fe_meta::command::Command;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_fe_sql::ast::{GlobalSnapshot, Properties};
+use coffer_repo::layout::timestamp_text;
+use coffer_repo::{NewGlobalSnapshot, Origin, ScheduleTag, SnapshotId};
+use coffer_stdx::time::now_ms;
+
+const REPOSITORY: &str = "the repository";
+
+/// BACKUP GLOBAL SNAPSHOT. Returns the warnings.
+pub async fn backup(context: &Context, statement: &GlobalSnapshot) -> Result<Vec<String>> {
+    none_left("global backup", &statement.properties)?;
+    let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
+    let mut warnings = Vec::new();
+    if !write(context, &record, &statement.label, None).await? {
+        warnings.push(format!(
+            "Repository {} is not encrypted: the snapshot has no repository credentials, and anyone who can read it can \
+             read the password hashes",
+            record.name
+        ));
+    }
+    Ok(warnings)
+}
+
+/// Writes a global snapshot. Returns whether the repository is encrypted, and so has the credentials.
+pub(crate) async fn write(
+    context: &Context,
+    record: &Repository,
+    label: &str,
+    schedule: Option<ScheduleTag>,
+) -> Result<bool> {
+    check_writable(record)?;
+    context.meta.barrier().await?;
+    let (state, backup_time_ms) = (context.meta.view(State::clone), now_ms());
+    let new = NewGlobalSnapshot {
+        id: SnapshotId::new(label, &timestamp_text(backup_time_ms))?,
+        backup_time_ms,
+        cluster_id: state.cluster_id.clone(),
+        origin: Origin { repository_name: Some(record.name.clone()), schedule, ..Origin::default() },
+    };
+    within(REPOSITORY, async {
+        let open = context.open(record).await?;
+        if open.label_exists(label).await? {
+            return Err(Error::already_exists(format!(
+                "Snapshot with name '{label}' already exist in repository {}",
+                record.name
+            )));
+        }
+        let content = capture(context, &state, open.is_encrypted())?;
+        open.write_global(new, &content).await.map(|()| open.is_encrypted())
+    })
+    .await
+}
+
+fn capture(context: &Context, state: &State, with_credentials: bool) -> Result<Content> {
+    let decrypt = |properties: &Properties| context.backends.vault().open(properties);
+    Content::of(state, if with_credentials { Some(&decrypt) } else { None })
+}
+
+/// RESTORE GLOBAL SNAPSHOT, or with `explain` only its rows.
+pub async fn restore(context: &Context, who: &Who, statement: &GlobalSnapshot, explain: bool) -> Result<Vec<Change>> {
+    let mut left = lower_keys(&statement.properties);
+    let overwrite = match left.remove("overwrite").map(|value| value.to_ascii_lowercase()).as_deref() {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(other) => return Err(Error::invalid(format!("Invalid overwrite value '{other}'; use true or false"))),
+    };
+    let accounts_only = match left.remove("content").map(|value| value.to_ascii_lowercase()).as_deref() {
+        None | Some("all") => false,
+        Some("accounts") => true,
+        Some(other) => return Err(Error::invalid(format!("Invalid content value '{other}'; use all or accounts"))),
+    };
+    let timestamp = left.remove("backup_timestamp");
+    none_left("global restore", &left)?;
+    let (content, source) = read(context, statement, timestamp.as_deref()).await?;
+    let (mut state, now_ms) = (context.meta.view(State::clone), now_ms());
+    let holds_node = state.rights(who)?.holds(Privilege::Node);
+    let options = Options { overwrite, holds_node, now_ms };
+    let mut plan =
+        if accounts_only { content.plan_copy(&state, &source, options) } else { content.plan(&state, options) };
+    for new in &mut plan.restore.repositories {
+        new.properties = context.backends.vault().seal(&new.properties)?;
+    }
+    // With its old id, a schedule would expire the snapshots of the original, which may still be running elsewhere.
+    plan.restore.schedules.iter_mut().for_each(|schedule| schedule.id = uuid::Uuid::new_v4().simple().to_string());
+    let command = Command::RestoreGlobal { restore: Box::new(plan.restore), now_ms };
+    if explain {
+        simulate(&mut state, &command)?;
+    } else {
+        context.meta.propose(command).await?;
+    }
+    Ok(plan.changes)
+}
+
+/// The snapshot's content, and the id of the cluster that took it.
+async fn read(context: &Context, statement: &GlobalSnapshot, timestamp: Option<&str>) -> Result<(Content, String)> {
+    let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
+    let label = &statement.label;
+    within(REPOSITORY, async {
+        let open = context.open(&record).await?;
+        let id = match timestamp {
+            Some(timestamp) => SnapshotId::new(label, timestamp)?,
+            None => choose::only(&open.snapshots_of(label).await?, label, &record.name)?,
+        };
+        let info = open.read_info(&id).await?;
+        Ok((open.read_global(&info).await?, info.cluster_id))
+    })
+    .await
+}

@@ -1,0 +1,53 @@
+//! Operations on repositories and on the snapshots in them that need no job.
+
+pub mod change;
+pub mod details;
+pub mod directory;
+mod folder;
+pub mod hold;
+pub(crate) mod overlap;
+pub mod properties;
+mod protection;
+pub mod removal;
+
+pub use protection::hide_master_key;
+
+use crate::context::Context;
+use coffer_fe_cluster::repositories::{Purpose, within, within_more};
+use coffer_fe_meta::catalog::cluster::Repository;
+use coffer_repo::{Listed, Stray};
+use coffer_stdx::{Error, Result};
+use coffer_store::Store;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time for each label beyond that of any statement: listing and reading one take two requests, many at a time.
+const PER_LABEL: Duration = Duration::from_millis(20);
+
+/// The way to a repository's storage, for a statement that somebody waits for.
+async fn store(context: &Context, repository: &Repository) -> Result<Arc<dyn Store>> {
+    Ok(context.repositories().connect(repository, Purpose::Statement).await?.0)
+}
+
+pub(crate) fn check_writable(repository: &Repository) -> Result<()> {
+    if repository.read_only {
+        return Err(Error::denied(format!("Repository {} is read only", repository.name)));
+    }
+    Ok(())
+}
+
+/// Every label. A large repository may take long, in proportion to what it holds; one that does not answer may not.
+pub async fn list_all(
+    context: &Context,
+    repository: &Repository,
+) -> Result<(coffer_repo::Repository, (Vec<Listed>, Vec<Stray>))> {
+    let opening = async {
+        let open = context.open(repository).await?;
+        let labels = open.labels().await?;
+        Ok((open, labels))
+    };
+    let (open, labels) = within("the repository", opening).await?;
+    let more = PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
+    let found = within_more("the repository", more, open.overview(None)).await?;
+    Ok((open, found))
+}

@@ -1,0 +1,86 @@
+//! Creates and changes schedule records. `runner` starts the backups and retention.
+
+use super::statement::{stored_selection, stored_timing};
+use super::{ownership, properties, retention_pass, timing};
+use crate::context::Context;
+use crate::submit::backup::objects;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::schedule::ScheduleSpec;
+use coffer_fe_meta::command::{Command, LedgerChange, ScheduleChange};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::limits::MAX_LEDGER_CHANGE;
+use coffer_fe_meta::state::State;
+use coffer_fe_raft::ahead;
+use coffer_fe_sql::ast::{CreateSchedule, Objects, Properties, ScheduleTiming};
+use coffer_stdx::time::now_ms;
+
+/// Changes a schedule's timing and properties. Returns the warnings.
+pub async fn alter(
+    context: &Context,
+    name: &str,
+    timing: Option<&ScheduleTiming>,
+    properties: &Properties,
+) -> Result<Vec<String>> {
+    let timing = timing.map(stored_timing);
+    if let Some(timing) = &timing {
+        timing::check(timing, now_ms())?;
+    }
+    let properties = properties::for_alter(properties)?;
+    let warnings = timing::warnings(timing.as_ref(), &properties);
+    propose(context, name, ScheduleChange::Alter { timing, properties }).await?;
+    Ok(warnings)
+}
+
+/// Creates a schedule. Returns the warnings.
+pub async fn create(context: &Context, statement: &CreateSchedule) -> Result<Vec<String>> {
+    coffer_fe_sql::names::check_common("backup schedule", &statement.name)?;
+    let timing = stored_timing(&statement.timing);
+    timing::check(&timing, now_ms())?;
+    let properties = properties::for_create(&statement.properties)?;
+    let selection = stored_selection(&statement.objects)?;
+    let state = context.meta.view(State::clone);
+    if statement.if_not_exists && state.find_schedule(&statement.name).is_some() {
+        return Ok(Vec::new());
+    }
+    let repository = state.repository(&statement.repository)?.id;
+    let mut warnings = match &statement.database {
+        Some(database) => objects::choose(state.database(database)?, &statement.objects)?.1,
+        None if statement.objects == Objects::All => Vec::new(),
+        None => return Err(Error::invalid("FOR ALL DATABASES takes no ON or EXCLUDE; use FOR DATABASE")),
+    };
+    warnings.extend(timing::warnings(Some(&timing), &properties));
+    let (name, database) = (statement.name.clone(), statement.database.clone());
+    let spec = ScheduleSpec { name, database, repository, selection, timing, properties };
+    let id = uuid::Uuid::new_v4().simple().to_string();
+    let change = ScheduleChange::Create(Box::new(spec));
+    context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
+    Ok(warnings)
+}
+
+/// Returns the adopted labels. They count for retention from its next pass.
+pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<Vec<String>> {
+    let state = context.meta.view(State::clone);
+    let schedule = state.find_schedule(name).ok_or_else(|| unknown(name))?;
+    let open = within("the repository", context.open(retention_pass::repository_of(&state, schedule)?));
+    let listed = retention_pass::list(&open.await?, schedule).await?;
+    // Again, because runs may have finished during the listing.
+    let snapshots = ownership::adoptable(&context.meta.view(State::clone), schedule, &listed, like);
+    for batch in snapshots.chunks(MAX_LEDGER_CHANGE) {
+        let change = ScheduleChange::Ledger(LedgerChange::Adopt(batch.to_vec()));
+        ahead(context.meta.propose(Command::Schedule { id: schedule.id.clone(), change, now_ms: now_ms() })).await?;
+    }
+    Ok(snapshots.into_iter().map(|(label, _)| label).collect())
+}
+
+/// Applies a change to the schedule with this name.
+pub async fn propose(context: &Context, name: &str, change: ScheduleChange) -> Result<()> {
+    let id = context.meta.view(|state| state.find_schedule(name).map(|schedule| schedule.id.clone()));
+    let id = id.ok_or_else(|| unknown(name))?;
+    context.meta.propose(Command::Schedule { id, change, now_ms: now_ms() }).await?;
+    Ok(())
+}
+
+/// The error for a schedule that does not exist.
+pub fn unknown(name: &str) -> Error {
+    Error::not_found(format!("Backup schedule '{name}' does not exist; see SHOW BACKUP SCHEDULES"))
+}

@@ -1,0 +1,59 @@
+//! Finds each database's newest backup and confirms it in its repository.
+
+use super::coverage::{self, Candidate, Newest};
+use crate::context::Context;
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_meta::state::State;
+use coffer_proto::ids::{DbId, RepositoryId};
+use coffer_repo::{Listed, SnapshotStatus};
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A repository that takes longer, plus [`PER_LABEL`], is reported as unreadable.
+const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(5);
+const PER_LABEL: Duration = Duration::from_millis(20);
+
+/// Looks for each database's newest backup, then for the next older one of those that were dropped, and so on.
+pub async fn find_newest(context: &Context, state: &State) -> BTreeMap<DbId, Newest> {
+    let mut open: BTreeMap<DbId, _> =
+        state.databases.values().map(|db| (db.id, coverage::candidates(state, db).into_iter())).collect();
+    let mut newest = BTreeMap::new();
+    loop {
+        let round: Vec<(DbId, Candidate)> =
+            open.iter_mut().filter_map(|(db, left)| Some((*db, left.next()?))).collect();
+        if round.is_empty() {
+            return newest;
+        }
+        let mut labels: BTreeMap<RepositoryId, BTreeSet<String>> = BTreeMap::new();
+        for (_, backup) in &round {
+            labels.entry(backup.repository).or_default().insert(backup.label.clone());
+        }
+        let lookups = labels.into_iter().map(async |(id, labels)| (id, look_up(context, state, id, labels).await));
+        let listings: BTreeMap<_, _> = join_all(lookups).await.into_iter().collect();
+        for (db, backup) in round {
+            let is_it = |listed: &&Listed| {
+                let entry = &listed.entry;
+                entry.label == backup.label
+                    && entry.timestamp == backup.timestamp
+                    && entry.status == SnapshotStatus::Complete
+            };
+            let listed = match &listings[&backup.repository] {
+                Ok(listing) => listing.iter().find(is_it).cloned().map(Ok),
+                Err(error) => Some(Err(error.to_string())),
+            };
+            if let Some(listed) = listed {
+                open.remove(&db);
+                newest.insert(db, Newest { backup, listed });
+            }
+        }
+    }
+}
+
+async fn look_up(context: &Context, state: &State, id: RepositoryId, labels: BTreeSet<String>) -> Result<Vec<Listed>> {
+    let found = state.repositories.get(&id).ok_or_else(|| Error::bug(format!("no repository {id}")))?;
+    let limit = REPOSITORY_TIMEOUT + PER_LABEL * u32::try_from(labels.len()).unwrap_or(u32::MAX);
+    let read = async { context.open(found).await?.summaries(labels.into_iter().collect()).await };
+    let late = |_| Error::timeout(format!("no answer within {} s; see SHOW REPOSITORIES", limit.as_secs()));
+    tokio::time::timeout(limit, read).await.map_err(late)?
+}

@@ -1,0 +1,66 @@
+//! Proposes a prepared restore, creating its database first if that is missing.
+
+use super::prepare;
+use super::request::RestoreRequest;
+use crate::context::Context;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::catalog::job::JobError;
+use coffer_fe_meta::command::{Command, Outcome};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_raft::ahead;
+use coffer_proto::ids::{DbId, JobId};
+use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
+use coffer_stdx::time::now_ms;
+
+/// What the client is told about a recorded restore.
+#[derive(Debug, Default)]
+pub struct Accepted {
+    /// The snapshot that was chosen and the database that was created; empty if neither applies.
+    pub info: String,
+    /// Warnings for the client.
+    pub warnings: Vec<String>,
+}
+
+/// Records the job. The answer names the snapshot unless the statement gave its timestamp.
+pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Accepted> {
+    let snapshot = request.snapshot.clone();
+    let mut done = Accepted::default();
+    if request.options.timestamp.is_empty() {
+        done.info = format!("Restoring snapshot {snapshot} UTC");
+    }
+    let mut prepared = prepare::prepare(context, request).await?;
+    if let Some(create) = prepared.new_database.take() {
+        prepared.check()?;
+        let name = &prepared.catalog.databases[&prepared.new.db].name;
+        done.info = format!("Restoring snapshot {snapshot} UTC into new database '{name}'");
+        // Without `ahead`, a retry after a fail-over would take the new database for the completed statement.
+        let Outcome::Created(db) = ahead(context.meta.propose(create)).await? else {
+            return Err(Error::bug("creating a database returned no id"));
+        };
+        prepared.new.db = DbId(db);
+    }
+    done.warnings.clone_from(&prepared.new.warnings);
+    let created = context.meta.propose(Command::CreateRestore(prepared.new)).await?;
+    if let Outcome::Created(job) = created {
+        context.lease_attempts.wait(JobId(job)).await;
+        still_there(context, &prepared.open, &snapshot, JobId(job)).await?;
+    }
+    Ok(done)
+}
+
+/// DROP SNAPSHOT may have looked for jobs just before this one was recorded; from then on it sees it. Cancels the job when the
+/// snapshot is gone; what cannot be told now is left to the job.
+async fn still_there(context: &Context, open: &Repository, snapshot: &SnapshotId, job: JobId) -> Result<()> {
+    let (label, timestamp) = (snapshot.label(), snapshot.timestamp());
+    let Ok(found) = within("the repository", open.snapshots_of(label)).await else { return Ok(()) };
+    if found.iter().any(|entry| entry.timestamp == timestamp && entry.status != SnapshotStatus::Incomplete) {
+        return Ok(());
+    }
+    let gone = Error::conflict(format!("snapshot '{label}' of {timestamp} was dropped while its restore began"));
+    let error = JobError { kind: gone.kind().name().to_owned(), message: gone.message().to_owned() };
+    match context.meta.propose(Command::CancelJob { job, error, now_ms: now_ms() }).await {
+        Ok(_) => Err(gone),
+        // It ended meanwhile, or has all that it needs.
+        Err(_) => Ok(()),
+    }
+}

@@ -1,0 +1,40 @@
+//! Checks a VERIFY or REPAIR statement against its repository and records the job.
+
+use super::request;
+use crate::context::Context;
+use coffer_fe_cluster::repositories::within;
+use coffer_fe_meta::command::{Command, Outcome, VerifyChange};
+use coffer_fe_meta::error::{Error, Result};
+use coffer_fe_sql::ast::Verify;
+use coffer_proto::ids::JobId;
+use coffer_stdx::time::now_ms;
+
+/// Records the job and returns its id, if the state machine reports one.
+pub async fn submit(context: &Context, statement: &Verify) -> Result<Option<JobId>> {
+    let record = context.meta.view(|state| state.repository(&statement.repository).cloned())?;
+    let salt = uuid::Uuid::new_v4().as_u64_pair().1;
+    let spec = request::spec(statement, record.id, context.config.job_timeout_s.get(), salt)?;
+    if context.meta.view(|state| state.backends.is_empty()) {
+        return Err(Error::invalid(
+            "Cannot verify: backends read the packs, and this cluster has none. Add one, or use cofferctl repository verify",
+        ));
+    }
+    let exists = within("the repository", async {
+        let open = context.open(&record).await?;
+        let Some(label) = &statement.label else { return Ok(true) };
+        let wanted = |timestamp: &String| statement.timestamp.as_ref().is_none_or(|wanted| wanted == timestamp);
+        let (found, strays) = open.overview(Some(label)).await?;
+        Ok(!strays.is_empty() || found.iter().any(|listed| wanted(&listed.entry.timestamp)))
+    });
+    if !exists.await? {
+        return Err(Error::not_found(format!(
+            "Snapshot '{}' does not exist in repository {}; see SHOW SNAPSHOT",
+            statement.label.as_deref().unwrap_or_default(),
+            record.name
+        )));
+    }
+    match context.meta.propose(Command::Verify { change: VerifyChange::Create(spec), now_ms: now_ms() }).await? {
+        Outcome::Created(job) => Ok(Some(JobId(job))),
+        _ => Ok(None),
+    }
+}

@@ -1,0 +1,188 @@
+//! Opens the repositories of the catalog, for statements and for jobs.
+//!
+//! A statement never hangs on a storage: calls through a broker end after [`Timeouts::broker_call_ms`] with the cause that the broker
+//! met, and everything together after [`Timeouts::repository_ms`]. Errors name the repository, its location and endpoint, and
+//! the broker.
+
+use crate::backends::Backends;
+use crate::config::Config;
+use crate::protection;
+use crate::timeouts::Timeouts;
+use coffer_fe_meta::catalog::cluster::{Access, Repository};
+use coffer_fe_meta::error::{Context as _, Error, Result};
+use coffer_fe_raft::Meta;
+use coffer_proto::ids::JobId;
+use coffer_proto::v1::StorageSpec;
+use coffer_repo::Credential;
+use coffer_stdx::retry;
+use coffer_store::{LocalAccess, Store};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The MySQL number of errors without a number of their own.
+const COMMON_ERROR: u16 = 1105;
+/// Properties that say where a storage answers.
+const ENDPOINTS: [&str; 6] =
+    ["s3.endpoint", "AWS_ENDPOINT", "bos_endpoint", "aws.s3.endpoint", "fs.defaultFS", "s3.region"];
+
+/// Why a repository is opened. It decides the timeouts and how much of the repository is read.
+#[derive(Clone, Copy)]
+pub enum Purpose<'a> {
+    /// A statement or a schedule step. Broker calls time out early, and a missing `__repo_info` is rewritten.
+    Statement,
+    /// A job reads. A missing repository is a transient error, so the job waits until its timeout.
+    Read(JobTask<'a>),
+    /// A job writes its lease or its meta. Every write checks that the repository exists, so the job's handle is reused unchecked.
+    Write(JobTask<'a>),
+    /// A job commits its snapshot. The job's handle is reused after a check that the repository exists.
+    Commit(JobTask<'a>),
+    /// A job deletes what it wrote. A missing repository is a permanent error, because a cleanup has no timeout.
+    Cleanup(JobTask<'a>),
+}
+
+/// The task on whose behalf a repository is opened.
+#[derive(Clone, Copy)]
+pub struct JobTask<'a> {
+    /// The job.
+    pub job: JobId,
+    /// The task's name in the logs of brokers.
+    pub name: &'a str,
+    /// Selects one of several equally good brokers.
+    pub turn: u32,
+    /// Caches the first handle that the job opened.
+    pub first_handle: &'a OnceLock<coffer_repo::Repository>,
+}
+
+/// Opens repositories from this frontend.
+#[derive(Clone, Copy)]
+pub struct Repositories<'a> {
+    meta: &'a Meta,
+    backends: &'a Backends,
+    config: &'a Config,
+}
+
+impl<'a> Repositories<'a> {
+    /// An opener that uses this frontend's brokers, keys and local roots.
+    pub fn new(meta: &'a Meta, backends: &'a Backends, config: &'a Config) -> Repositories<'a> {
+        Repositories { meta, backends, config }
+    }
+
+    /// Opens a repository; `NotLeader` on a follower. A statement calls this [`within`] a timeout.
+    pub async fn open(self, record: &Repository, purpose: Purpose<'_>) -> Result<coffer_repo::Repository> {
+        let name = &record.remote_name;
+        let opening = async {
+            let (store, credential) = self.connect(record, purpose).await?;
+            match (purpose, purpose.task().and_then(|task| task.first_handle.get())) {
+                (Purpose::Statement | Purpose::Cleanup(_), _) => {
+                    coffer_repo::Repository::open_with(store, name, &credential).await
+                }
+                (Purpose::Write(_), Some(first)) => first.through(store),
+                (Purpose::Commit(_), Some(first)) => {
+                    let open = first.through(store)?;
+                    open.check_there().await.map(|()| open)
+                }
+                (Purpose::Read(_) | Purpose::Write(_) | Purpose::Commit(_), _) => {
+                    coffer_repo::Repository::reopen_with(store, name, &credential).await
+                }
+            }
+        };
+        let open = match purpose.task() {
+            Some(task) => opening.await.inspect(|open| _ = task.first_handle.get_or_init(|| open.clone()))?,
+            None => opening.await.context(|| target(record))?,
+        };
+        let open = open.with_object_lock(protection::object_lock(&record.properties)?);
+        let open = open.listing_by_folder(record.location.starts_with("hdfs:"));
+        if purpose.task().is_none() && !record.read_only {
+            if let Err(error) = open.store_info().await {
+                tracing::warn!(repository = %record.name, %error, "cannot rewrite the missing __repo_info");
+            }
+            // A repository that an earlier release locked has no such record yet.
+            if let Err(error) = open.record_object_lock().await {
+                tracing::warn!(repository = %record.name, %error, "cannot record the use of Object Lock");
+            }
+        }
+        Ok(open)
+    }
+
+    /// The storage of a repository, which need not exist yet, and the credential that the catalog has for it.
+    pub async fn connect(self, record: &Repository, purpose: Purpose<'_>) -> Result<(Arc<dyn Store>, Credential)> {
+        let turn = purpose.task().map_or(0, |task| u64::from(task.turn));
+        let spec = self.meta.view(|state| self.backends.storage(state, record, (&self.config.host, turn)))?;
+        let mut spec = match purpose.task() {
+            None => StorageSpec { patience_ms: Timeouts::current().broker_call_ms, ..spec },
+            Some(task) => {
+                // A leader that was frozen must not write by what it remembers; brokers refuse it when it freezes after this.
+                self.meta.barrier().await?;
+                StorageSpec { job_id: task.job.0, task_id: task.name.to_owned(), ..spec }
+            }
+        };
+        spec.leader = Some(self.meta.mark()?);
+        let access = LocalAccess { roots: self.config.local_roots.clone(), conf_dir: self.config.conf_dir.clone() };
+        protection::connect(&spec, &access).await
+    }
+}
+
+impl<'a> Purpose<'a> {
+    fn task(self) -> Option<JobTask<'a>> {
+        match self {
+            Purpose::Statement => None,
+            Purpose::Read(task) | Purpose::Write(task) | Purpose::Commit(task) | Purpose::Cleanup(task) => Some(task),
+        }
+    }
+}
+
+/// A statement must not hang on a storage that does not answer; out of time it says what the last try met.
+pub async fn within<T>(what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
+    within_more(what, Duration::ZERO, work).await
+}
+
+/// The same for work that may take so much longer.
+pub async fn within_more<T>(what: &str, more: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let limit = Duration::from_millis(Timeouts::current().repository_ms).saturating_add(more);
+    let late = || {
+        Error::timeout(format!(
+            "{what} did not answer within {} s; check that the location and its endpoint are right and can be reached, \
+             and see SHOW BROKER",
+            limit.as_secs()
+        ))
+    };
+    retry::within(limit, late, work).await.map_err(numbered)
+}
+
+/// Gives a storage error the generic number, so that a denied request is not reported as a missing privilege.
+pub fn numbered(error: Error) -> Error {
+    if error.number() == 0 { error.numbered(COMMON_ERROR) } else { error }
+}
+
+/// A repository as errors name it: `repository r (s3://b/p at http://host:9000 through broker b)`.
+pub fn target(repository: &Repository) -> String {
+    let endpoint = ENDPOINTS.iter().find_map(|key| repository.properties.get(*key));
+    let at = endpoint.map(|endpoint| format!(" at {endpoint}")).unwrap_or_default();
+    let through = match &repository.access {
+        Access::Broker(name) => format!(" through broker {name}"),
+        Access::S3 | Access::Hdfs | Access::Local => String::new(),
+    };
+    format!("repository {} ({}{at}{through})", repository.name, repository.location)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use coffer_fe_meta::error::ErrorKind;
+    use coffer_fe_meta::fixtures::repository;
+
+    #[test]
+    fn errors_name_location_endpoint_and_broker() {
+        let pairs = [("s3.endpoint", "http://h:9000"), ("s3.region", "x"), ("s3.secret_key", "hunter2")];
+        let through = target(&repository(Access::Broker("b".to_owned()), "s3://b/p", &pairs));
+        assert_eq!(through, "repository r (s3://b/p at http://h:9000 through broker b)");
+        assert_eq!(target(&repository(Access::Local, "/r", &[])), "repository r (/r)");
+    }
+
+    #[tokio::test]
+    async fn a_storage_error_is_not_a_missing_privilege() {
+        let denied = std::future::ready(Err::<(), _>(Error::denied("access key is wrong")));
+        let error = within("r", denied).await.unwrap_err();
+        assert_eq!((error.kind(), error.number()), (ErrorKind::Denied, COMMON_ERROR));
+    }
+}
