@@ -39,7 +39,7 @@ async fn up(args: &UpArgs) -> Result<()> {
     greet(&home, &state)
 }
 
-/// Create a cluster and return when it is alive. `measured`: for measurements, see [`config::render`].
+/// Create a cluster and return when it is alive. `measured`: for measurements, see `config::render`.
 pub async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State)> {
     let home = Home::new(&args.dir)?;
     if home.has_cluster() {
