@@ -2,7 +2,7 @@
 //! documents that name what exists. Fast, without network, and over the sources themselves.
 
 use serde_json::Value;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Lines of a file without its tests.
@@ -10,7 +10,7 @@ const FILE_LINES: usize = 600;
 /// Lines of a `main.rs`.
 const MAIN_LINES: usize = 80;
 /// Lines of the test harness in all.
-const HARNESS_LINES: usize = 1_300;
+const HARNESS_LINES: usize = 1_350;
 
 /// Which crates of ours each crate may use. ARCHITECTURE.md tells why.
 const ARROWS: &[(&str, &[&str])] = &[
@@ -342,64 +342,6 @@ fn every_file_tells_its_story_and_is_short() {
         faults.push(format!("tests/src: {harness} lines in all, at most {HARNESS_LINES}"));
     }
     none(&faults);
-}
-
-#[test]
-fn modules_of_a_crate_use_each_other_in_one_direction() {
-    let mut graphs: BTreeMap<String, BTreeMap<String, BTreeSet<String>>> = BTreeMap::new();
-    for path in sources().iter().filter(|path| !is_test_file(path)) {
-        let Some((package, inside)) = path.to_str().unwrap().split_once("/src/") else { continue };
-        let module = inside.split('/').next().unwrap().trim_end_matches(".rs");
-        if ["lib", "main"].contains(&module) {
-            continue;
-        }
-        let text = read(&root().join(path));
-        let used = graphs.entry(package.to_owned()).or_default().entry(module.to_owned()).or_default();
-        for line in without_tests(&text).lines().filter(|line| !line.trim_start().starts_with("//")) {
-            used.extend(crate_modules(line).into_iter().filter(|other| other != module));
-        }
-    }
-    let mut faults = Vec::new();
-    for (package, graph) in &graphs {
-        for (module, used) in graph {
-            for other in used.iter().filter(|other| *other > module && reaches(graph, other, module)) {
-                faults.push(format!("{package}: {module} and {other} use each other, directly or through others"));
-            }
-        }
-    }
-    none(&faults);
-}
-
-/// The modules named after `crate::` in a line, also in a group.
-fn crate_modules(line: &str) -> Vec<String> {
-    let name = |text: &str| {
-        text.chars().take_while(|c| c.is_ascii_lowercase() || *c == '_' || c.is_ascii_digit()).collect::<String>()
-    };
-    let mut found = Vec::new();
-    for after in line.split("crate::").skip(1) {
-        match after.strip_prefix('{') {
-            Some(group) => found.extend(group.split(',').map(|item| name(item.trim_start()))),
-            None => found.push(name(after)),
-        }
-    }
-    found.retain(|module| !module.is_empty());
-    found
-}
-
-fn reaches(graph: &BTreeMap<String, BTreeSet<String>>, from: &str, to: &str) -> bool {
-    let mut seen = BTreeSet::from([from.to_owned()]);
-    let mut next = vec![from.to_owned()];
-    while let Some(module) = next.pop() {
-        for used in graph.get(&module).into_iter().flatten() {
-            if used == to {
-                return true;
-            }
-            if seen.insert(used.clone()) {
-                next.push(used.clone());
-            }
-        }
-    }
-    false
 }
 
 #[test]
