@@ -48,7 +48,10 @@ impl Drop for Dead {
 async fn a_dead_mount_holds_up_nobody_else() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let Some(_dead) = Dead::mount(&dir.path().join("dead")) else {
-        testing::skip("broker dead_mount::a_dead_mount_holds_up_nobody_else", "this user may not mount a file system");
+        testing::skip(
+            "broker dead_mount::a_dead_mount_holds_up_nobody_else",
+            "this user may not mount a FUSE file system",
+        );
         return Ok(());
     };
     let options = format!("allow_null = true\nlocal_roots = [\"{}\"]", dir.path().display());

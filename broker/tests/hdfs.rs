@@ -16,11 +16,11 @@ const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hdfs_behind_a_broker_keeps_the_contract() -> Result<()> {
-    let Some(hdfs) = Hdfs::start("broker hdfs::hdfs_behind_a_broker_keeps_the_contract", "simple")? else {
+    let Some(hdfs) = Hdfs::shared("broker hdfs::hdfs_behind_a_broker_keeps_the_contract")? else {
         return Ok(());
     };
     let broker = Broker::start(&[], "")?;
-    let location = format!("hdfs://{}/contract/r", hdfs.fact("nn1"));
+    let location = format!("hdfs://{}/broker-contract/r", hdfs.fact("nn1"));
     let wire = Arc::new(Wire::to(&broker.address).await?);
     let store = behind(wire.address(), location.clone(), &[("username", "root")])?;
     let stranger = broker.store(location, &[("hadoop.username", "bob")])?;

@@ -70,9 +70,6 @@ fn body() -> ByteStream {
 /// Put and get objects below a location, all at once.
 #[allow(clippy::print_stdout, reason = "the figure is for people")]
 async fn stays_within_the_budget(storage: StorageSpec) -> Result<()> {
-    // Three runs at once can starve a connection beyond its keep-alive timeout on a small machine.
-    static ALONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let _alone = ALONE.lock().await;
     let dir = tempfile::tempdir()?;
     let (broker, address) = start(dir.path()).await?;
     let location = match storage.location.as_str() {
@@ -138,7 +135,7 @@ async fn two_hundred_streams_of_s3_stay_within_the_budget() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_hundred_streams_of_hdfs_stay_within_the_budget() -> Result<()> {
     let test = "broker memory::two_hundred_streams_of_hdfs_stay_within_the_budget";
-    let Some(hdfs) = Hdfs::start(test, "simple")? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::shared(test)? else { return Ok(()) };
     let location = format!("hdfs://{}/memory", hdfs.fact("nn1"));
     let properties = properties(&[("username", "root")]);
     stays_within_the_budget(StorageSpec { location, properties, ..StorageSpec::default() }).await

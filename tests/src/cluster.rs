@@ -154,8 +154,7 @@ impl Builder {
         let secret = repos.with_file_name(SECRET_FILE);
         table.insert("cluster_secret_file".into(), text(&secret.display().to_string()));
         table.insert("local_roots".into(), vec![text(&repos.display().to_string())].into());
-        for (prefix, extra) in self.extra.iter().filter(|(prefix, _)| node.name.starts_with(prefix.as_str())) {
-            let _ = prefix;
+        for (_, extra) in self.extra.iter().filter(|(prefix, _)| node.name.starts_with(prefix.as_str())) {
             table.extend(extra.clone());
         }
         Ok(toml::to_string(&table)?)

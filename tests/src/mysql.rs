@@ -145,14 +145,14 @@ impl Sql {
 
     /// Wait until the last job of `SHOW BACKUP`/`SHOW RESTORE ...` ended, and return its row whatever the end is.
     pub async fn job_end(&mut self, show: &str) -> anyhow::Result<Row> {
-        let deadline = std::time::Instant::now() + JOB_LIMIT;
+        let started = std::time::Instant::now();
         loop {
             let last = self.query(show).await?.pop().with_context(|| format!("{show}: no job"))?;
             if matches!(last.get("State"), "FINISHED" | "CANCELLED") {
                 return Ok(last);
             }
-            anyhow::ensure!(std::time::Instant::now() < deadline, "{show}: still runs: {last:?}");
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            anyhow::ensure!(started.elapsed() < JOB_LIMIT, "{show}: still runs: {last:?}");
+            crate::wait::pause(started).await;
         }
     }
 

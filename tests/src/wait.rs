@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-/// How often a condition is looked at.
-const POLL: Duration = Duration::from_millis(30);
+/// Wait before the next poll. The interval grows with the time since `started`, so that long waits cost little CPU time.
+pub(crate) async fn pause(started: Instant) {
+    tokio::time::sleep((started.elapsed() / 10).clamp(Duration::from_millis(30), Duration::from_millis(300))).await;
+}
 
 /// Look again and again until `look` gives a value. After `limit`, an error that says what was awaited and what the
 /// last look saw.
@@ -12,15 +14,15 @@ where
     F: FnMut() -> Fut,
     Fut: Future<Output = anyhow::Result<T>>,
 {
-    let deadline = Instant::now() + limit;
+    let started = Instant::now();
     loop {
         let seen = match look().await {
             Ok(value) => return Ok(value),
             Err(error) => error,
         };
-        if Instant::now() >= deadline {
+        if started.elapsed() >= limit {
             anyhow::bail!("{what}: not within {} s; last: {seen:#}", limit.as_secs_f32());
         }
-        tokio::time::sleep(POLL).await;
+        pause(started).await;
     }
 }

@@ -32,7 +32,7 @@ async fn between_here_and_the_datanode_costs_no_byte() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn between_here_and_the_namenode_loses_answers_and_no_object() -> Result<()> {
     let test = "store hdfs::a_bad_network::between_here_and_the_namenode_loses_answers_and_no_object";
-    let Some(hdfs) = Hdfs::start(test, "simple")? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::shared(test)? else { return Ok(()) };
     let wire = Arc::new(Wire::to(hdfs.fact("nn1")).await?);
     Suite::new(store(wire.address())?, "suite").only("lost_answer").wire(wire, false).run().await
 }

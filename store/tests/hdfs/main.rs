@@ -1,4 +1,4 @@
-//! A store in a real HDFS: one NameNode, three DataNodes, shared by all tests of this file but those of its modules.
+//! A store in a real HDFS. Tests that stop processes, set quotas or need several DataNodes start their own.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod a_bad_network;
@@ -14,20 +14,11 @@ use coffer_test_servers::Hdfs;
 use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::OnceCell;
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
 /// No call may take longer; generous, because machines are slow.
 const BOUND: Duration = Duration::from_secs(150);
-
-static CLUSTER: OnceCell<Option<Hdfs>> = OnceCell::const_new();
-/// Tests that stop processes or fill quotas run alone; a lock of its own keeps the others away.
-static ALONE: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
-
-async fn cluster(test: &str) -> Result<Option<&'static Hdfs>> {
-    let started = CLUSTER.get_or_try_init(|| async { Ok::<_, Error>(Hdfs::start(test, "simple --datanodes 3")?) });
-    Ok(started.await?.as_ref())
-}
+const THREE_DATANODES: &str = "simple --datanodes 3";
 
 fn store_at(address: &str, folder: &str, properties: &[(&str, &str)]) -> Result<Arc<dyn Store>> {
     let properties = properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
@@ -71,8 +62,7 @@ async fn names(store: &dyn Store) -> Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hdfs_keeps_the_contract() -> Result<()> {
-    let Some(hdfs) = cluster("hdfs_keeps_the_contract").await? else { return Ok(()) };
-    let _shared = ALONE.read().await;
+    let Some(hdfs) = &Hdfs::start("hdfs_keeps_the_contract", THREE_DATANODES)? else { return Ok(()) };
     // The big object has several blocks. They are not smaller, because a new one begins only when the last but one was
     // reported, and a DataNode of a busy machine may be later with that than a small block takes to write.
     let properties = [("username", "root"), ("dfs.replication", "1"), ("dfs.blocksize", "16m")];
@@ -96,8 +86,9 @@ async fn hdfs_keeps_the_contract() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_datanode_that_dies_under_a_write_costs_no_byte() -> Result<()> {
-    let Some(hdfs) = cluster("a_datanode_that_dies_under_a_write_costs_no_byte").await? else { return Ok(()) };
-    let _alone = ALONE.write().await;
+    let Some(hdfs) = &Hdfs::start("a_datanode_that_dies_under_a_write_costs_no_byte", THREE_DATANODES)? else {
+        return Ok(());
+    };
     for replication in ["3", "1"] {
         let store = store(hdfs, "/dying", &[("username", "root"), ("dfs.replication", replication)])?;
         let bytes = pattern(24 << 20);
@@ -157,8 +148,7 @@ async fn a_datanode_that_dies_under_a_write_costs_no_byte() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_goes_on_at_another_replica() -> Result<()> {
-    let Some(hdfs) = cluster("a_read_goes_on_at_another_replica").await? else { return Ok(()) };
-    let _alone = ALONE.write().await;
+    let Some(hdfs) = &Hdfs::start("a_read_goes_on_at_another_replica", THREE_DATANODES)? else { return Ok(()) };
     let store = store(hdfs, "/reading", &[("username", "root"), ("dfs.replication", "2")])?;
     let bytes = pattern(24 << 20);
     put_patiently(&*store, "object", || from_bytes(bytes.clone())).await?;
@@ -175,8 +165,7 @@ async fn a_read_goes_on_at_another_replica() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn refusals_say_who_what_and_what_to_do() -> Result<()> {
-    let Some(hdfs) = cluster("refusals_say_who_what_and_what_to_do").await? else { return Ok(()) };
-    let _alone = ALONE.write().await;
+    let Some(hdfs) = &Hdfs::start("refusals_say_who_what_and_what_to_do", "simple")? else { return Ok(()) };
     hdfs.tell("web PUT /private op=MKDIRS&permission=700")?;
     hdfs.folder("/quota")?;
     hdfs.tell("admin -setSpaceQuota 1m /quota")?;
@@ -227,8 +216,9 @@ async fn within<T: std::fmt::Debug>(call: impl Future<Output = Result<T>>) -> Er
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_namenode_that_is_dead_or_silent_is_named_in_time() -> Result<()> {
-    let Some(hdfs) = cluster("a_namenode_that_is_dead_or_silent_is_named_in_time").await? else { return Ok(()) };
-    let _alone = ALONE.write().await;
+    let Some(hdfs) = &Hdfs::start("a_namenode_that_is_dead_or_silent_is_named_in_time", "simple")? else {
+        return Ok(());
+    };
     let dead = store_at("127.0.0.1:1", "/x", &[])?;
     let error = within(names(&*dead)).await;
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
@@ -253,10 +243,10 @@ async fn a_namenode_that_is_dead_or_silent_is_named_in_time() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_datanode_that_cannot_be_reached_is_named_with_what_to_set() -> Result<()> {
-    let Some(hdfs) = cluster("a_datanode_that_cannot_be_reached_is_named_with_what_to_set").await? else {
+    let Some(hdfs) = &Hdfs::start("a_datanode_that_cannot_be_reached_is_named_with_what_to_set", THREE_DATANODES)?
+    else {
         return Ok(());
     };
-    let _alone = ALONE.write().await;
     let store = store(hdfs, "/unreachable", &[("username", "root"), ("dfs.replication", "1")])?;
     // All DataNodes die at once, and the NameNode does not know it yet: what it looks like when no DataNode is reached.
     for name in ["dn1", "dn2", "dn3"] {
@@ -277,8 +267,7 @@ async fn a_datanode_that_cannot_be_reached_is_named_with_what_to_set() -> Result
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn temporary_files_of_a_crash_go_a_week_later() -> Result<()> {
-    let Some(hdfs) = cluster("temporary_files_of_a_crash_go_a_week_later").await? else { return Ok(()) };
-    let _shared = ALONE.read().await;
+    let Some(hdfs) = &Hdfs::shared("temporary_files_of_a_crash_go_a_week_later")? else { return Ok(()) };
     let around = store(hdfs, "/left", &[("username", "root")])?;
     let now = coffer_stdx::time::now_ms();
     for (name, age_days) in [("old", 8), ("young", 6)] {
@@ -306,8 +295,7 @@ async fn temporary_files_of_a_crash_go_a_week_later() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sweeping_goes_on_after_what_it_may_not_remove_and_in_small_steps() -> Result<()> {
-    let Some(hdfs) = cluster("sweeping_goes_on_after_what_it_may_not_remove").await? else { return Ok(()) };
-    let _shared = ALONE.read().await;
+    let Some(hdfs) = &Hdfs::shared("sweeping_goes_on_after_what_it_may_not_remove")? else { return Ok(()) };
     hdfs.folder("/swept")?;
     let root = store(hdfs, "/swept", &[("username", "root")])?;
     let folders = ["a", "b/c", "b/d", "closed", "e"];
@@ -339,8 +327,7 @@ async fn sweeping_goes_on_after_what_it_may_not_remove_and_in_small_steps() -> R
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_put_given_up_leaves_no_temporary_file() -> Result<()> {
-    let Some(hdfs) = cluster("a_put_given_up_leaves_no_temporary_file").await? else { return Ok(()) };
-    let _shared = ALONE.read().await;
+    let Some(hdfs) = &Hdfs::shared("a_put_given_up_leaves_no_temporary_file")? else { return Ok(()) };
     let store = store(hdfs, "/given-up", &[("username", "root")])?;
     store.put("kept", from_bytes("x"), ANY).await?;
     let (reached, mut waits) = tokio::sync::mpsc::channel(1);
@@ -362,8 +349,7 @@ async fn a_put_given_up_leaves_no_temporary_file() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn files_and_directories_follow_the_umask() -> Result<()> {
-    let Some(hdfs) = cluster("files_and_directories_follow_the_umask").await? else { return Ok(()) };
-    let _shared = ALONE.read().await;
+    let Some(hdfs) = &Hdfs::shared("files_and_directories_follow_the_umask")? else { return Ok(()) };
     let store = store(hdfs, "/umask", &[("username", "root"), ("fs.permissions.umask-mode", "077")])?;
     store.put("a/one", from_bytes("x"), ANY).await?;
     store.put("a/two", from_bytes("x"), ANY).await?;

@@ -1,5 +1,5 @@
-//! A real HDFS for tests, through `tests/servers/hdfs`, which says what it starts and how.
-//! It ends with its test process in every case: the script stops everything when its standard input closes.
+//! A real HDFS for tests, started by `tests/servers/hdfs`.
+//! A private one always ends with its test process: the script stops everything when its standard input closes.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Error, Write};
@@ -16,13 +16,13 @@ pub struct Hdfs {
 }
 
 fn script() -> PathBuf {
-    // Asked at run time: a cached test may run in another checkout than it was built in.
+    // Read at run time: a cached test may run in another checkout than it was built in.
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("run by cargo")).join("../tests/servers/hdfs")
 }
 
 impl Hdfs {
-    /// Start a variant with its options, `"simple --datanodes 3"`; `None` when HDFS is not installed on this machine,
-    /// which is said, and is a failure where `CI` is set.
+    /// Start a private HDFS of a variant with its options, such as `"simple --datanodes 3"`.
+    /// If HDFS is not installed, reports the test as skipped and returns `None`.
     pub fn start(test: &str, variant: &str) -> std::io::Result<Option<Hdfs>> {
         if !Command::new(script()).arg("installed").status()?.success() {
             let reason = "HDFS is not installed (tests/servers/hdfs install)";
@@ -30,26 +30,34 @@ impl Hdfs {
             coffer_stdx::testing::skip(test, reason);
             return Ok(None);
         }
-        let mut child = Command::new(script())
-            .arg("run")
-            .args(variant.split(' '))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
+        Hdfs::spawn(Command::new(script()).arg("run").args(variant.split(' '))).map(Some)
+    }
+
+    /// The HDFS that `tests/run` started for all tests, or else a private one like it: one NameNode and one DataNode.
+    /// The test must keep to a folder of its own, and cannot stop or reconfigure processes.
+    pub fn shared(test: &str) -> std::io::Result<Option<Hdfs>> {
+        match std::env::var_os("COFFER_TEST_HDFS") {
+            Some(dir) => Hdfs::spawn(Command::new(script()).args(["attach", "--dir"]).arg(dir)).map(Some),
+            None => Hdfs::start(test, "simple"),
+        }
+    }
+
+    fn spawn(command: &mut Command) -> std::io::Result<Hdfs> {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let (input, output) = (child.stdin.take(), child.stdout.take());
         let (input, mut output) = (input.expect("piped"), BufReader::new(output.expect("piped")));
         let mut facts = BTreeMap::new();
         loop {
             let mut line = String::new();
             if output.read_line(&mut line)? == 0 {
-                return Err(Error::other("HDFS did not start; its script says why above"));
+                return Err(Error::other("HDFS did not start; see the output of its script above"));
             }
             match line.trim_end().split_once('=') {
                 Some((name, value)) => drop(facts.insert(name.to_owned(), value.to_owned())),
                 None => break,
             }
         }
-        Ok(Some(Hdfs { facts, pipes: Mutex::new((input, output)), child }))
+        Ok(Hdfs { facts, pipes: Mutex::new((input, output)), child })
     }
 
     /// What the script told about the cluster, such as the address of `nn1`.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_survives_in_hdfs() -> Outcome {
-    let Some(hdfs) = Hdfs::start("hdfs::a_table_survives_in_hdfs", "simple")? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::shared("hdfs::a_table_survives_in_hdfs")? else { return Ok(()) };
     hdfs.folder("/backups")?;
     let cluster = Cluster::builder().backends(2).brokers(1).start().await?;
     let mut sql = cluster.sql();

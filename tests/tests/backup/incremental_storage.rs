@@ -61,11 +61,11 @@ async fn on_s3() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_hdfs() -> Outcome {
-    let Some(hdfs) = Hdfs::start("incremental_storage::on_hdfs", "simple")? else { return Ok(()) };
-    hdfs.folder("/backups")?;
+    let Some(hdfs) = Hdfs::shared("incremental_storage::on_hdfs")? else { return Ok(()) };
+    hdfs.folder("/incremental")?;
     with_and_without_a_broker("HDFS", |_, name, with| {
         format!(
-            "CREATE REPOSITORY {name} WITH {with} ON LOCATION 'hdfs://{}/backups/{name}'
+            "CREATE REPOSITORY {name} WITH {with} ON LOCATION 'hdfs://{}/incremental/{name}'
              PROPERTIES ('username' = 'alice', 'dfs.replication' = '1')",
             hdfs.fact("nn1")
         )

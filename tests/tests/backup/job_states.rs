@@ -5,6 +5,7 @@ use anyhow::{Context, ensure};
 use coffer_stdx::testing;
 use coffer_test_servers::Hdfs;
 use coffer_tests::data::{create, csv, fingerprint};
+use coffer_tests::disk::SmallDisk;
 use coffer_tests::http::StreamLoad;
 use coffer_tests::mysql::Row;
 use coffer_tests::s3::S3;
@@ -297,48 +298,12 @@ async fn a_repository_can_be_dropped_after_a_cancel_and_what_is_left_there_is_to
     held.release("CANCELLED")
 }
 
-/// A file system of its own in memory.
-struct Mounted(PathBuf);
-
-impl Mounted {
-    /// `None` where this user may not mount.
-    fn new(at: &Path, size: &str) -> anyhow::Result<Option<Mounted>> {
-        std::fs::create_dir_all(at)?;
-        let options = format!("size={size}");
-        let done = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "coffer-test"]).arg(at).output();
-        Ok(done.is_ok_and(|output| output.status.success()).then(|| Mounted(at.to_owned())))
-    }
-
-    /// Take what room there is.
-    fn fill(&self) -> Outcome {
-        use std::io::Write;
-        let mut file = std::fs::File::create(self.0.join("filler"))?;
-        let refused = loop {
-            if let Err(error) = file.write_all(&[7; 4096]) {
-                break error;
-            }
-        };
-        ensure!(refused.kind() == std::io::ErrorKind::StorageFull, "{refused}");
-        Ok(())
-    }
-
-    fn empty(&self) -> Outcome {
-        Ok(std::fs::remove_file(self.0.join("filler"))?)
-    }
-}
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_is_full_in_any_state_ends_the_job_with_the_cause_and_leaves_nothing() -> Outcome {
     let mut held = Held::start().await?;
-    let Some(disk) = Mounted::new(&held.cluster.repos().join("disk"), "4m")? else {
+    let Some(disk) = SmallDisk::mount(&held.cluster.repos().join("disk"), 4) else {
         let test = "job_states::a_disk_that_is_full_in_any_state_ends_the_job_with_the_cause_and_leaves_nothing";
-        testing::skip(test, "no file system can be mounted here (that takes root)");
+        testing::skip(test, "this user may not mount a small file system");
         return Ok(());
     };
     let location = held.cluster.location("disk/r");
@@ -360,7 +325,7 @@ async fn a_disk_that_is_full_in_any_state_ends_the_job_with_the_cause_and_leaves
 #[tokio::test(flavor = "multi_thread")]
 async fn rights_that_are_taken_away_end_the_job_with_the_cause_hdfs() -> Outcome {
     let test = "job_states::rights_that_are_taken_away_end_the_job_with_the_cause_hdfs";
-    let Some(hdfs) = Hdfs::start(test, "simple")? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::shared(test)? else { return Ok(()) };
     hdfs.folder("/mine")?;
     let mut held = Held::start().await?;
     let location = format!("hdfs://{}/mine/r", hdfs.fact("nn1"));

@@ -96,7 +96,10 @@ async fn a_local_cluster_gets_certificates_and_is_looked_at_over_tls() -> Outcom
         .arg(local.dir());
     let said = text(&doctor.output().await?);
     assert!(said.contains("presents a certificate signed by the CA") && !said.contains("does not use TLS"), "{said}");
-    assert!(said.contains("the certificate expires within 30 days") && said.contains("cofferctl certs --renew"), "{said}");
+    assert!(
+        said.contains("the certificate expires within 30 days") && said.contains("cofferctl certs --renew"),
+        "{said}"
+    );
     local.must("down", &["--purge"]).await?;
     Ok(())
 }

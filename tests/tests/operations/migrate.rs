@@ -326,7 +326,7 @@ async fn a_database_moves_through_s3() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_moves_through_hdfs() -> Outcome {
-    let Some(hdfs) = Hdfs::start("migrate::a_database_moves_through_hdfs", "simple")? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::shared("migrate::a_database_moves_through_hdfs")? else { return Ok(()) };
     hdfs.folder("/move")?;
     let create = format!(
         "CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"hdfs://{}/move/r\" PROPERTIES \

@@ -98,7 +98,7 @@ async fn names_work_in_s3() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn names_work_in_hdfs() -> Outcome {
-    let Some(hdfs) = Hdfs::start("unicode_names::names_work_in_hdfs", "simple")? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::shared("unicode_names::names_work_in_hdfs")? else { return Ok(()) };
     hdfs.folder("/unicode")?;
     let create = format!(
         "CREATE REPOSITORY 仓库 WITH HDFS ON LOCATION 'hdfs://{}/unicode/r' \

@@ -137,7 +137,7 @@ async fn every_acknowledged_row_arrives_once_through_s3() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_acknowledged_row_arrives_once_through_hdfs() -> Outcome {
     let test = "standby::failover::every_acknowledged_row_arrives_once_through_hdfs";
-    let Some(hdfs) = Hdfs::start(test, "simple")? else { return Ok(()) };
+    let Some(hdfs) = Hdfs::shared(test)? else { return Ok(()) };
     hdfs.folder("/standby")?;
     let create = format!(
         "CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"hdfs://{}/standby/r\" PROPERTIES \
