@@ -1,8 +1,8 @@
-//! What this backend knows of its cluster: who leads, at which term, and where frontend and other backends answer.
+//! This backend's view of its cluster: the leader, its term, and the addresses of the other backends.
 //!
-//! All of it comes with the leader's Hello, and so do the limits of repositories that are reached without a broker; those
-//! are felt by tasks that run already. Cluster id and term are made durable before a Hello counts, so a backend
-//! never serves two clusters and never obeys a leader older than one it has seen, also across restarts.
+//! All of it comes from the leader's Hello, as do the rate limits of repositories accessed without a broker, which also
+//! apply to running tasks. The cluster id and term are persisted before a Hello takes effect, so even across restarts a
+//! backend never serves two clusters or obeys an older leader.
 
 use crate::sync;
 use crate::tablet::TabletStore;
@@ -15,7 +15,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, RwLock};
 use tonic::transport::Channel;
 
-/// The cluster as seen from here.
+/// This backend's view of the cluster.
 #[derive(Debug)]
 pub struct Cluster {
     store: Arc<TabletStore>,
@@ -31,12 +31,12 @@ struct State {
     leader: Option<Leader>,
 }
 
-/// What the last Hello said.
+/// The contents of the leader's last Hello.
 #[derive(Debug, Clone)]
 pub struct Leader {
     /// The cluster's id.
     pub cluster_id: String,
-    /// This backend's id in it.
+    /// This backend's id in the cluster.
     pub backend_id: u64,
     /// gRPC address of the leading frontend.
     pub frontend: String,
@@ -45,7 +45,7 @@ pub struct Leader {
 }
 
 impl Cluster {
-    /// Knows only the term so far. Blocking.
+    /// Loads the persisted term. The leader is unknown until the first Hello. Blocking.
     pub fn new(store: Arc<TabletStore>) -> Result<Arc<Cluster>> {
         let state = State { term: store.leader_term()?, leader: None };
         Ok(Arc::new(Cluster {
@@ -62,7 +62,7 @@ impl Cluster {
         &self.loads
     }
 
-    /// Take a leader's Hello, or say why not: foreign cluster (Conflict), older term (NotLeader). Blocking.
+    /// Accepts a leader's Hello. `Conflict` for a foreign cluster, `NotLeader` for an older term. Blocking.
     pub fn greet(&self, hello: &v1::Hello) -> Result<()> {
         let _one_at_a_time = sync::lock(&self.greeting);
         if hello.cluster_id.is_empty() || hello.heartbeat_ms == 0 {
@@ -115,7 +115,7 @@ impl Cluster {
         sync::read(&self.state).term
     }
 
-    /// Refuse what an older leader says.
+    /// Rejects a term lower than the highest seen.
     pub fn check_term(&self, term: u64) -> Result<()> {
         let highest = self.term();
         if term < highest {
@@ -126,7 +126,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What the last Hello said; Unavailable before the first.
+    /// The contents of the last Hello; `Unavailable` before the first.
     pub fn leader(&self) -> Result<Leader> {
         sync::read(&self.state).leader.clone().ok_or_else(|| {
             Error::unavailable(

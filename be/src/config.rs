@@ -7,21 +7,21 @@ use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Largest sizes and rates, MiB.
+/// Upper bound for size and rate options, in MiB.
 const MOST_MIB: u64 = 1 << 24;
 
-/// Longest times, seconds: some 30 years.
+/// Upper bound for duration options, in seconds (about 30 years).
 const MOST_SECONDS: u64 = 1_000_000_000;
 
-/// Between a data directory and the GiB that it may take.
+/// Separates a data directory's path from its capacity in GiB.
 const CAPACITY: &str = ",capacity:";
 
 /// A data directory as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DataDir {
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
-    /// Most bytes that it takes; `None`: what the disk has.
+    /// The maximum bytes to use; `None` allows the whole disk.
     pub capacity_bytes: Option<u64>,
 }
 
@@ -32,7 +32,6 @@ impl From<&Path> for DataDir {
 }
 
 impl DataDir {
-    /// Read an entry of `data_dirs`.
     fn parse(entry: &Path) -> Result<DataDir> {
         let Some((path, gib)) = entry.to_str().and_then(|text| text.rsplit_once(CAPACITY)) else {
             return Ok(DataDir::from(entry));
@@ -49,35 +48,34 @@ impl DataDir {
     }
 }
 
-/// What `be.toml` may say.
+/// The options in `be.toml`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Directories that hold tablets, best one per disk; `/disk2/coffer,capacity:500` takes at most 500 GiB. Default:
-    /// `["/var/lib/coffer/be"]`.
+    /// Directories that hold tablets, ideally one per disk. `/disk2/coffer,capacity:500` limits one to 500 GiB.
+    /// Default: `["/var/lib/coffer/be"]`.
     pub data_dirs: Vec<PathBuf>,
     /// Address of the gRPC service, for frontends and other backends. Default: `0.0.0.0:9050`.
     pub grpc_listen: String,
     /// Address of the HTTP service: stream load, metrics, health. Default: `0.0.0.0:8040`.
     pub http_listen: String,
-    /// A file with the secret that all processes of the cluster share; only its owner may read it. Empty (the default):
-    /// none; gRPC then listens on loopback only, unless there are certificates or `trust_network` is set.
+    /// File with the secret shared by all processes of the cluster; only its owner may read it. Default: none, in which
+    /// case gRPC may listen only on loopback unless certificates or `trust_network` are set.
     pub cluster_secret_file: PathBuf,
-    /// Whether calls without the cluster's secret are served: the network keeps strangers out, or the cluster is getting its
-    /// secret just now. Default false.
+    /// Whether to serve calls without the cluster secret, on a trusted network or while rolling out a secret. Default
+    /// false.
     pub trust_network: bool,
-    /// Certificates: TLS between processes and on the HTTP port. Default: none.
+    /// Certificates for TLS between processes and on the HTTP port. Default: none.
     pub tls: TlsConfig,
-    /// Whether `/metrics` answers without the metrics token of the cluster. Default false.
+    /// Whether `/metrics` is served without the cluster's metrics token. Default false.
     pub metrics_public: bool,
-    /// Directories below which `file://` repositories may lie that are opened without a broker. Default: none.
+    /// Directories that may contain `file://` repositories accessed without a broker. Default: none.
     pub local_roots: Vec<PathBuf>,
     /// Folder with `core-site.xml` and `hdfs-site.xml` for `hdfs://` repositories without a broker. Default: none.
     pub conf_dir: Option<PathBuf>,
-    /// Logs on standard error.
+    /// Options for logging to standard error.
     pub log: LogConfig,
-    /// Memory for rows of running loads that are not in files yet, all loads together, MiB; more go to disk first.
-    /// Default: 64.
+    /// Memory for the buffered rows of all running loads, in MiB. Rows beyond it are spilled to disk. Default: 64.
     pub load_memory_mib: u64,
     /// Loads that may run at the same time; more are refused. Default: 64.
     pub max_loads: usize,
@@ -93,15 +91,15 @@ pub struct Config {
     pub download_workers: usize,
     /// Replicas copied from other backends at the same time. Default: 2.
     pub clone_workers: usize,
-    /// Merges of files that run at the same time, beside one of the smallest files; 0 switches compaction off. Default: 1.
+    /// Maximum concurrent merges, plus one extra for the smallest files; 0 disables compaction. Default: 1.
     pub compaction_workers: usize,
-    /// MiB per second that one of those reads and writes at most; 0: no limit. Default: 32.
+    /// Maximum combined read and write rate of one merge, in MiB per second; 0 is no limit. Default: 32.
     pub compaction_mib_s: Live,
-    /// Seconds that merged files stay readable for backups and queries that began before. Default: 600.
+    /// Seconds that files replaced by a merge stay readable for earlier backups and queries. Default: 600.
     pub replaced_keep_s: Live,
-    /// MiB per second that the check of all files reads at most; 0 switches the check off. Default: 8.
+    /// Maximum read rate of the background file check (scrub), in MiB per second; 0 disables it. Default: 8.
     pub scrub_mib_s: Live,
-    /// Seconds from the start of one check of all files to the next. Default: 604800.
+    /// Seconds from the start of one scrub of all files to the next. Default: 604800.
     pub scrub_every_s: Live,
     /// Seconds that dropped tablets stay in the trash. Default: 86400.
     pub trash_keep_s: Live,
@@ -169,7 +167,7 @@ impl Config {
         self.data_dirs.iter().map(|entry| DataDir::parse(entry)).collect()
     }
 
-    /// Refuse values that cannot work.
+    /// Validates the options.
     pub fn check(&self) -> Result<()> {
         if self.data_dirs.is_empty() {
             return Err(Error::invalid("config: data_dirs is empty; name at least one directory"));

@@ -1,4 +1,4 @@
-//! The HTTP service: health, readiness, metrics for users of the cluster and who has its token, and the routes of loads.
+//! The HTTP service: health, readiness, load routes, and metrics for cluster users or holders of the metrics token.
 
 use crate::load::stream::{StreamDeps, http};
 use crate::metrics::Metrics;
@@ -22,7 +22,7 @@ struct Seen {
     shutdown: Shutdown,
 }
 
-/// All routes. `metrics_public`: metrics are for everybody.
+/// Builds the router. With `metrics_public`, `/metrics` needs no authentication.
 pub fn routes(loads: StreamDeps, metrics_public: bool) -> Router {
     let (store, figures) = (loads.load.store.clone(), loads.load.metrics.clone());
     let seen = Seen { store, metrics: figures, shutdown: loads.shutdown.clone() };
@@ -47,7 +47,7 @@ async fn health(State(seen): State<Seen>) -> Response {
     (code, [(header::CONTENT_TYPE, "application/json")], json).into_response()
 }
 
-/// Whether loads and tasks would be taken: a data directory works and nobody asked the process to stop.
+/// Reports ready if a data directory is usable and the process is not shutting down.
 async fn ready(State(seen): State<Seen>) -> Response {
     let usable = seen.store.disks().iter().any(|disk| disk.usable());
     let (code, status) = match (usable, seen.shutdown.is_begun()) {

@@ -1,57 +1,57 @@
-//! Every bound in this process, with its unit.
+//! The backend's fixed limits, with their units.
 
 pub use coffer_rowset::limits::{MERGE_BYTES, PAGE_BYTES, ROW_GROUP_BYTES, ROW_GROUP_ROWS, SCAN_BATCH_ROWS};
 use std::time::Duration;
 
-/// Bytes of rows in memory of one tablet in one load; more become a file.
+/// Maximum buffered bytes per tablet in one load, before they are flushed to a file.
 pub const TABLET_BUFFER_BYTES: usize = 32 << 20;
-/// Bytes of rows of a file that is written without waiting for a place among the large ones.
+/// Files with at most this many bytes of rows are written without waiting for a large-file slot.
 pub const SMALL_FILE_BYTES: usize = 1 << 20;
-/// Bytes of rows that one load gathers before it sends them to the tablets.
+/// Bytes of rows that a load buffers before it routes them to tablets.
 pub const ROUTE_BUFFER_BYTES: usize = 16 << 20;
-/// Rows parsed from text before they become a batch.
+/// Maximum rows per batch parsed from text.
 pub const PARSE_ROWS: usize = 16 << 10;
-/// Bytes parsed from text before they become a batch.
+/// Maximum input bytes per batch parsed from text.
 pub const PARSE_BYTES: usize = 4 << 20;
-/// Bytes of Arrow data in one message between processes; more are cut into several.
+/// Maximum bytes of Arrow data per message between processes. Larger batches are split.
 pub const BATCH_BYTES: usize = 4 << 20;
-/// Messages waiting for one backend of a load.
+/// Capacity of a load's message queue for each backend.
 pub const WRITE_QUEUE: usize = 4;
-/// Bytes of one line of a load file.
+/// Maximum size of one line in a load file, in bytes.
 pub const LINE_BYTES: usize = 16 << 20;
-/// Filtered rows whose reason is kept, per load.
+/// Maximum filtered rows per load whose reason is kept.
 pub const KEPT_REASONS: usize = 100;
 /// Load error lists that are kept for `/api/_load_error_log`.
 pub const KEPT_ERROR_LOGS: usize = 200;
-/// Rowsets of a tablet that loads wait for compaction with.
+/// Number of unmerged rowsets at which a tablet rejects loads until compaction catches up.
 pub const MAX_ROWSETS: usize = 1_000;
-/// Time between looks at all tablets for rowsets to merge and for replaced ones to remove.
+/// Interval between scans of all tablets for rowsets to merge and replaced rowsets to delete.
 pub const COMPACTION_LOOK_EVERY: Duration = Duration::from_secs(30);
-/// Batches waiting for a slow reader of a scan.
+/// Maximum batches queued for a scan's reader.
 pub const SCAN_QUEUE: usize = 4;
-/// Scans that read files at the same moment; others wait for their turn.
+/// Maximum scans that read files concurrently; others wait.
 pub const SCANS: usize = 32;
-/// Tasks known at once, running, waiting, or done and not told; the leader waits with more.
+/// Maximum queued and running tasks, beyond which new ones are rejected. Also bounds the unsent results.
 pub const TASKS: usize = 4_096;
-/// Results of finished tasks that are kept for a leader that asks again.
+/// Maximum sent results that are kept in case the leader resends the task.
 pub const KEPT_RESULTS: usize = 4_096;
-/// Messages waiting for the control stream.
+/// Capacity of the control stream's outgoing queue, in messages.
 pub const CONTROL_QUEUE: usize = 64;
-/// Tablets in one message of a report.
+/// Maximum tablets per report message.
 pub const REPORT_TABLETS: usize = 2_000;
 /// Time between progress messages of one task.
 pub const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 /// Longest time without a full tablet report.
 pub const REPORT_EVERY: Duration = Duration::from_secs(60);
-/// Changes of tablets within this time make one report.
+/// Tablet changes within this delay are combined into one report.
 pub const REPORT_AFTER: Duration = Duration::from_millis(500);
-/// Time between looks at the trash.
+/// Interval between trash sweeps.
 pub const SWEEP_EVERY: Duration = Duration::from_secs(60);
-/// Time between looks at whether the disks work.
+/// Interval between disk health checks.
 pub const DISK_LOOK_EVERY: Duration = Duration::from_secs(5);
-/// So long a task that failed waits to hear whether a disk did. One that hangs gives no answer.
+/// How long a failed task waits for the disk health check, which may hang.
 pub const DISK_ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// Most bytes of a disk that loads, repairs and restores leave free.
+/// Upper bound for the free space that loads, repairs and restores leave on a disk, in bytes.
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
-/// Time given to one call of the leading frontend, beyond the wait it was asked for.
+/// Timeout for a call to the leading frontend, in addition to any wait that the call requests.
 pub const FRONTEND_CALL: Duration = Duration::from_secs(30);

@@ -1,5 +1,5 @@
-//! Starts the backend. Exit codes: 0 stopped as asked, 1 failed while starting or running, 2 wrong arguments or
-//! configuration.
+//! Starts the backend. Exit codes: 0 after a requested stop, 1 after a failure at startup or later, 2 for invalid
+//! arguments or configuration.
 
 use clap::Parser;
 use coffer_be::allocator;
@@ -9,11 +9,11 @@ use coffer_stdx::{Error, ErrorKind, Result, config, telemetry};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Gives memory back to the system after a load or a transfer; the system's allocator keeps what each thread used.
+/// mimalloc returns memory to the OS after a load or transfer; the system allocator keeps each thread's freed memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Coffer backend: keeps tablets, loads and scans them, moves backups.
+/// Coffer backend: stores, loads and scans tablets, and transfers backups.
 #[derive(Debug, Parser)]
 #[command(name = "coffer-be", version)]
 struct Arguments {
@@ -59,12 +59,12 @@ fn serve(config: Config) -> Result<()> {
         shutdown.on_signals()?;
         coffer_be::node::run(config, shutdown).await
     });
-    // File work that still blocks a thread must not keep the process.
+    // Blocking file work must not delay the exit.
     runtime.shutdown_background();
     ended
 }
 
-/// 2: the configuration is wrong, starting again changes nothing.
+/// The exit code for an error. 2 means invalid configuration, which a restart will not fix.
 fn code_of(error: &Error) -> u8 {
     if error.kind() == ErrorKind::Invalid { 2 } else { 1 }
 }

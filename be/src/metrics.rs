@@ -1,14 +1,14 @@
-//! Every metric this process exports, in the text form of Prometheus.
+//! The backend's metrics, in the Prometheus text format.
 
 use coffer_stdx::{Error, Result};
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
-/// The first parts of the ids that the leader gives its tasks.
+/// The prefixes of the task ids that the leader assigns.
 const TASK_KINDS: [&str; 14] = [
     "activate", "check", "clone", "discard", "download", "drop", "prepare", "publish", "release", "snapshot",
     "surplus", "trash", "unlink", "upload",
 ];
-/// The `Status` of a stream load's reply.
+/// The possible values of `Status` in a stream load's reply.
 const LOAD_STATUSES: [&str; 4] = ["Success", "Publish Timeout", "Label Already Exists", "Fail"];
 
 /// All metrics; names begin with `coffer_be_`.
@@ -17,11 +17,11 @@ pub struct Metrics {
     registry: Registry,
     /// Tablets that are served.
     pub tablets: IntGauge,
-    /// Tablets that are bad.
+    /// Tablets that are marked bad and not served.
     pub bad_tablets: IntGauge,
     /// Bytes by directory and kind (total, available, data, trash).
     pub disk_bytes: IntGaugeVec,
-    /// Whether each directory works.
+    /// Per data directory: 1 if it is usable, else 0.
     pub disk_usable: IntGaugeVec,
     /// Stream loads by status.
     pub loads: IntCounterVec,
@@ -29,17 +29,17 @@ pub struct Metrics {
     pub load_rows: IntCounter,
     /// Bytes received by stream load.
     pub load_bytes: IntCounter,
-    /// Memory of rows of running loads.
+    /// Memory used by the buffered rows of running loads.
     pub load_memory_bytes: IntGauge,
     /// Rows written to staged files by any load.
     pub written_rows: IntCounter,
     /// Bytes of staged files written by any load.
     pub written_bytes: IntCounter,
-    /// Scans begun.
+    /// Scans started.
     pub scans: IntCounter,
     /// Rows sent by scans.
     pub scan_rows: IntCounter,
-    /// Merges of rowsets.
+    /// Number of rowset merges.
     pub compactions: IntCounter,
     /// Bytes of files that were merged.
     pub compaction_bytes: IntCounter,
@@ -47,7 +47,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// All at zero.
+    /// Create all metrics with a value of zero.
     pub fn new() -> Metrics {
         let make = Maker { registry: Registry::new() };
         let metrics = Metrics {
@@ -82,12 +82,12 @@ impl Metrics {
         metrics
     }
 
-    /// A task ended.
+    /// Count a finished task.
     pub fn task_ended(&self, kind: &str, ok: bool) {
         self.tasks.with_label_values(&[kind, if ok { "ok" } else { "failed" }]).inc();
     }
 
-    /// The text that `/metrics` answers.
+    /// The response body of `/metrics`.
     pub fn text(&self) -> Result<String> {
         let encoded = TextEncoder::new().encode_to_string(&self.registry.gather());
         encoded.map_err(|error| Error::bug(format!("metrics: {error}")))
@@ -106,7 +106,7 @@ struct Maker {
 
 impl Maker {
     fn register<T: prometheus::core::Collector + Clone + 'static>(&self, made: prometheus::Result<T>) -> T {
-        // Names are literals of this file, and a test makes them all.
+        // The names are literals in this file, and a test creates all metrics.
         let metric = made.expect("metric names and labels are valid");
         self.registry.register(Box::new(metric.clone())).expect("metric names are different");
         metric

@@ -1,4 +1,4 @@
-//! Start everything in order, stop it in reverse.
+//! Starts the backend's components in order and stops them in reverse.
 
 use crate::agent::AgentService;
 use crate::agent::queue::Deps;
@@ -41,7 +41,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
     Node::bind(config).await?.serve(shutdown).await
 }
 
-/// A backend that has its ports.
+/// A backend whose ports are bound.
 #[derive(Debug)]
 pub struct Node {
     config: Config,
@@ -51,7 +51,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Take the ports.
+    /// Bind the gRPC and HTTP ports.
     pub async fn bind(config: Config) -> Result<Node> {
         tls::load(&config.tls)?;
         secret::establish(Trust {
@@ -124,8 +124,8 @@ impl Node {
         let scrubber = shutdown.spawn(scrub::run(store.clone(), config.clone(), shutdown.clone()));
         let compactor = shutdown.spawn(compaction.run());
         let sweeper = shutdown.spawn(sweep(store, config.clone(), shutdown.clone()));
-        // The stop waits for them too: their open connections hold the store, and with it the locks of the data
-        // directories, which a backend that starts again in this process must find free.
+        // Shutdown also waits for the servers: their open connections keep the store alive, and with it the data
+        // directory locks, which must be released before a backend can restart in this process.
         let services = [
             shutdown.spawn(serve_grpc(
                 grpc,
@@ -197,12 +197,12 @@ async fn serve_http(listener: TcpListener, routes: axum::Router, shutdown: Shutd
     Ok(())
 }
 
-/// What changed options lead to, where they are not simply read when they are needed.
+/// Apply the changed options that are not re-read on each use.
 fn follow(config: &Config, changed: &Changes) -> Result<()> {
     if changed.contains_key("log.level") { config.log.apply() } else { Ok(()) }
 }
 
-/// Look after the disks and the trash until the process stops.
+/// Probe the disks and sweep the trash periodically until shutdown.
 async fn sweep(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdown) {
     let (mut looks, mut ticks) = (tokio::time::interval(DISK_LOOK_EVERY), tokio::time::interval(SWEEP_EVERY));
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,5 +1,5 @@
-//! Real backends on loopback, driven by a small frontend that lives here: registration, loads over HTTP and gRPC with two
-//! replicas, publish, scans, restarts, and what happens when one backend is missing.
+//! Tests real backends on loopback, driven by a mock frontend: registration, loads over HTTP and gRPC with two
+//! replicas, publish, scans, restarts and a missing backend.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -137,7 +137,7 @@ async fn an_insert_is_routed_published_and_checked() {
     assert!(frontend.publish(transaction, 2).await);
     assert_eq!(one.scan(2, &["id"], 0).await.unwrap().len(), 4);
 
-    // The leader holds that backend 1 missed the next one: what it has of it is neither published nor kept.
+    // The leader treats backend 1 as having missed the next load, so its staged rows are discarded.
     let (missed_transaction, _) = ingest(vec![rows(vec![5, 6, 7, 8], "a")]).await.unwrap();
     assert_eq!(one.staged(), [missed_transaction]);
     let tablet = |tablet_id| v1::PublishTablet { tablet_id, version: 3, partition_id: 5, rows_expected: true };
@@ -180,7 +180,7 @@ async fn parquet_and_packed_text_are_loaded_over_http() {
     let frontend = Frontend::start(&[1]).await;
     let one = Backend::start(1).await;
     frontend.greet(&[&one]).await;
-    // Several row groups, and a body of several pieces.
+    // Enough rows for several row groups and several body chunks.
     let names: Vec<String> = (0..200_000).map(|id| format!("name {id}")).collect();
     let columns: Vec<ArrayRef> =
         vec![Arc::new(Int32Array::from_iter_values(0..200_000)), Arc::new(StringArray::from(names))];
@@ -218,7 +218,7 @@ async fn a_load_larger_than_its_memory_works() {
     let one = Backend::start(1).await;
     let two = Backend::start(2).await;
     frontend.greet(&[&one, &two]).await;
-    // 11 MB of rows at each backend, which may hold 5 MiB.
+    // Each backend gets 11 MB of rows and has a budget of 5 MiB.
     let text = lines(0, 600_000);
     let answer = one.load(&[("column_separator", "|")], text).await;
     assert_eq!(answer["Status"], "Success", "{answer}");
@@ -234,7 +234,8 @@ async fn scans_that_nobody_reads_yet_hold_up_no_other() {
     frontend.greet(&[&one]).await;
     let answer = one.load(&[("column_separator", "|")], lines(0, 600_000)).await;
     assert_eq!(answer["Status"], "Success", "{answer}");
-    // As the other side of a join: each has more rows than its window takes, all together more than most connections do.
+    // Unread scans, like the waiting side of a join. Each exceeds its stream's flow control window, and together they
+    // exceed a typical connection window.
     let connection = one.scans();
     let mut waiting = Vec::new();
     for _ in 0..8 {

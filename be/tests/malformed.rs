@@ -1,7 +1,8 @@
-//! Load files that are damaged in ways nobody thought of: each gives rows or an error of the request, never a panic, and takes no
-//! more memory than a whole one.
+//! Fuzzes the load parsers with randomly damaged files. Each must yield rows or a request error, never panic, and use
+//! no more memory than an intact file.
 //!
-//! `COFFER_MUTATIONS` says how many files of each kind (a few hundred by default), `COFFER_MUTATION_SEED` which.
+//! `COFFER_MUTATIONS` sets the number of files per format (a few hundred by default), and `COFFER_MUTATION_SEED` the
+//! seed.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use arrow::array::{ArrayRef, Int32Array, RecordBatch, StringArray};
@@ -21,9 +22,8 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Memory of the process while it reads broken files, MiB.
+/// Memory limit of the process while it reads damaged files, in MiB.
 const MEMORY_MIB: u64 = 1_024;
-/// No file takes longer.
 const WITHIN: Duration = Duration::from_secs(20);
 
 fn schema() -> Arc<Schema> {
@@ -58,7 +58,7 @@ fn parquet_file() -> Vec<u8> {
     writer.into_inner().unwrap()
 }
 
-/// Change a file as disks, networks and people do.
+/// Apply random damage, like that caused by disks, networks and manual edits.
 fn damage(random: &mut StdRng, file: &[u8]) -> Vec<u8> {
     let mut bytes = file.to_vec();
     for _ in 0..random.random_range(1..4) {
@@ -66,7 +66,7 @@ fn damage(random: &mut StdRng, file: &[u8]) -> Vec<u8> {
             break;
         }
         let at = random.random_range(0..bytes.len());
-        // The end of a file says where everything is.
+        // Bias the damage towards the end of the file, where the footer is.
         let at = if random.random_bool(0.3) { bytes.len() - 1 - at.min(bytes.len() / 8) } else { at };
         let end = (at + random.random_range(1..64)).min(bytes.len());
         match random.random_range(0..8) {
@@ -90,7 +90,7 @@ fn damage(random: &mut StdRng, file: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Load a file as a stream load does; the rows that it gives.
+/// Parse a file as a stream load does. Returns the number of rows.
 fn load(options: &Options, file: &[u8]) -> Result<u64> {
     let mut rows = 0;
     let mut emit = |batch: RecordBatch| {
@@ -196,7 +196,7 @@ fn files_of_another_kind_and_extremes_are_refused_with_the_cause() {
         let error = load(options, file).unwrap_err();
         assert!(error.message().contains(part), "{part}: {error}");
     }
-    // Rows that are wrong by themselves are left out: deep, not UTF-8, of another format.
+    // Only the invalid rows are rejected: too deeply nested, not UTF-8, or in another format.
     let deep = format!("{{\"id\": 1, \"name\": {}}}\n{{\"id\": 2}}\n", "[".repeat(100_000));
     assert_eq!(load(&json, deep.as_bytes()).unwrap(), 1);
     assert_eq!(load(&json, b"{\"id\": 1, \"name\": \"\xff\"}\n{\"id\": 2}\n").unwrap(), 1);

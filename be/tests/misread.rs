@@ -39,7 +39,7 @@ fn load(kind: ColumnType, headers: &[Header], file: &[u8]) -> Result<String> {
     load_with_reasons(kind, headers, file).map(|(rows, _)| rows)
 }
 
-/// Also returns why rows were rejected.
+/// Like [`load`], but also returns why rows were rejected.
 fn load_with_reasons(kind: ColumnType, headers: &[Header], file: &[u8]) -> Result<(String, String)> {
     load_into(Model::Duplicate, kind, headers, file)
 }

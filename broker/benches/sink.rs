@@ -1,7 +1,8 @@
-//! Throughput through a broker process over loopback: `cargo bench -p coffer-broker`, or with `-- 8192` for that many MiB.
+//! Measures throughput through a broker process over loopback: `cargo bench -p coffer-broker`, or add `-- 8192` to set
+//! the size in MiB.
 //!
-//! Puts to a sink that throws the bytes away measure gRPC, checksums and scheduling alone. Puts to and gets from a
-//! directory add the disk and the page cache. The last column is the most memory the broker process ever held.
+//! Puts to a null sink measure only gRPC, checksums and scheduling. Puts and gets on a directory add the disk and the
+//! page cache. The last column is the broker's peak memory.
 
 use bytes::Bytes;
 use coffer_proto::v1::StorageSpec;
@@ -76,7 +77,7 @@ async fn get(store: &dyn Store, path: &str, bytes: u64) -> Result<()> {
 
 async fn measure(broker: &Broker, what: &str, streams: u64, bytes: u64, reading: bool) -> Result<()> {
     let location = what.split_once(' ').map_or(what, |(_, location)| location);
-    // One connection for all streams, as a backend has it.
+    // All streams share one connection, as on a backend.
     let store = broker.store(location.to_owned())?;
     let each = bytes / streams / MIB * MIB;
     let started = Instant::now();
@@ -119,7 +120,7 @@ async fn bench(mib: u64) -> Result<()> {
 }
 
 fn main() -> Result<()> {
-    // cargo passes `--bench`; a number is ours.
+    // Skip cargo's `--bench` flag; a numeric argument is the size in MiB.
     let mib = std::env::args().skip(1).find_map(|argument| argument.parse().ok()).unwrap_or(USUAL_MIB);
     tokio::runtime::Runtime::new()?.block_on(bench(mib))
 }

@@ -1,6 +1,6 @@
-//! Memory for streams: each takes what it needs at most before it touches the storage; what does not fit waits in turn.
+//! Admission control. Each stream reserves its maximum memory before it touches the storage, or queues in FIFO order.
 //!
-//! Who could ask another broker instead says how long it waits here, and is told that this one is busy.
+//! A client that has other brokers sets a queue timeout, and gets a busy response when it expires.
 
 use crate::limits::RESERVE_BYTES;
 use coffer_store::Budget;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-/// A share of the budget, and who waits for it.
+/// One share of the memory budget, and its wait queue.
 #[derive(Debug, Clone)]
 pub struct Admission {
     budget: Budget,
@@ -17,7 +17,7 @@ pub struct Admission {
     waiting: Arc<AtomicU32>,
 }
 
-/// Counted while it lives.
+/// Counts a request as waiting until dropped.
 struct Waiting(Arc<AtomicU32>);
 
 impl Drop for Waiting {
@@ -27,13 +27,13 @@ impl Drop for Waiting {
 }
 
 impl Admission {
-    /// Everybody who may enter takes from `budget`.
+    /// Admits requests against `budget`.
     pub fn new(budget: Budget) -> Admission {
         Admission { budget, reserve: Budget::new(RESERVE_BYTES), waiting: Arc::default() }
     }
 
-    /// Take `bytes`, waiting in turn for at most `wait_ms`; 0: as long as it takes. An error is a sentence for the peer.
-    /// What a statement waits for may take from a reserve as well.
+    /// Reserves `bytes`, queueing for at most `wait_ms` (0: no limit). The error is a message for the client. If
+    /// `is_awaited`, the request belongs to a statement and may also use the reserve.
     pub async fn enter(&self, bytes: u64, wait_ms: u32, is_awaited: bool) -> Result<Permit, String> {
         if let Some(permit) = self.budget.try_take(bytes) {
             return Ok(permit);
@@ -58,12 +58,12 @@ impl Admission {
         })
     }
 
-    /// Requests that wait.
+    /// Number of requests waiting for memory.
     pub fn waiting(&self) -> u32 {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// The share.
+    /// The budget that requests are admitted against.
     pub fn budget(&self) -> &Budget {
         &self.budget
     }

@@ -1,30 +1,30 @@
-//! For whom this broker works, as its logs say it.
+//! Adds job and task ids to the broker's logs.
 //!
-//! Requests name the backup or restore that they are for, and its task. All that is logged while one is served says so as
-//! well, and the first request of each task is noted: a job can be followed through the logs of all processes by its id.
+//! Requests name their backup or restore job and its task. Every line logged while serving one carries both ids, and
+//! each task's first request is logged, so a job can be traced through the logs of all processes.
 
 use coffer_proto::v1::StorageSpec;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use tracing::Span;
 
-/// Tasks that are known to have been noted. When there are more all are forgotten, and some are noted once more.
+/// Maximum number of tasks remembered as logged. The set is cleared when full, so some are logged twice.
 const MAX_TASKS: usize = 1_024;
-/// Characters of a task's id that are logged; it comes from outside.
+/// Maximum logged length of a task id, which is untrusted input.
 const TASK_CHARS: usize = 64;
 
-/// The tasks that this broker has served; clones share it.
+/// The tasks that this broker has served. Clones share the set.
 #[derive(Debug, Clone, Default)]
 pub struct Callers {
     noted: Arc<Mutex<BTreeSet<(u64, String)>>>,
 }
 
 impl Callers {
-    /// What surrounds the log lines of a request; nothing for one that belongs to no job.
+    /// The tracing span for a request; empty if the request belongs to no job.
     pub fn span(&self, storage: Option<&StorageSpec>) -> Span {
         let Some(storage) = storage.filter(|storage| storage.job_id > 0) else { return Span::none() };
         let (job, task) = (storage.job_id, plain(&storage.task_id));
-        // Of a level that no filter of levels leaves out: it is a part of each line about the task.
+        // Use the error level, so that no level filter removes the span from the task's log lines.
         let span = tracing::error_span!("task", job, task);
         if self.is_new(job, &task) {
             tracing::info!(parent: &span, location = storage.location, "first request of a task");
@@ -43,7 +43,7 @@ impl Callers {
     }
 }
 
-/// The id of a task without anything that a log line or a shell could take for something else.
+/// Strips characters from a task id that could be misinterpreted in a log line or a shell.
 fn plain(task: &str) -> String {
     let harmless = |letter: &char| letter.is_ascii_alphanumeric() || matches!(letter, '/' | '-' | '_');
     task.chars().filter(harmless).take(TASK_CHARS).collect()

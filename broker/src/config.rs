@@ -11,38 +11,41 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where frontends and backends reach this broker, `host:port`. Default `0.0.0.0:8000`.
+    /// Address of the gRPC service for frontends and backends, `host:port`. Default `0.0.0.0:8000`.
     pub listen: String,
-    /// Where `/metrics` and `/api/health` answer, `host:port`. Default `0.0.0.0:8001`.
+    /// Address that serves `/metrics` and `/api/health`, `host:port`. Default `0.0.0.0:8001`.
     pub http_listen: String,
-    /// A file with the secret that all processes of the cluster share; only its owner may read it. Empty (the default):
-    /// none; gRPC then listens on loopback only, unless there are certificates or `trust_network` is set.
+    /// File with the secret shared by all processes of the cluster; only its owner may read it. Default: none, in which
+    /// case gRPC may listen only on loopback unless certificates or `trust_network` are set.
     pub cluster_secret_file: PathBuf,
-    /// Whether calls without the cluster's secret are served: the network keeps strangers out, or the cluster is getting its
-    /// secret just now. Default false.
+    /// Whether to serve calls without the cluster secret, on a trusted network or while rolling out a secret. Default
+    /// false.
     pub trust_network: bool,
-    /// Certificates: TLS between processes and on the HTTP port. Default: none.
+    /// Certificates for TLS between processes and on the HTTP port. Default: none.
     pub tls: TlsConfig,
-    /// Whether `/metrics` answers without the metrics token of the cluster. Default false.
+    /// Whether `/metrics` is served without the cluster's metrics token. Default false.
     pub metrics_public: bool,
-    /// Directories of this host, mounted file systems among them, below which `file://` locations may lie. Default: none.
+    /// Local directories, including mounted file systems, that may contain `file://` locations. Default: none.
     pub local_roots: Vec<PathBuf>,
-    /// Folder with `core-site.xml` and `hdfs-site.xml` for `hdfs://` locations. Default: that of the configuration file.
+    /// Folder with `core-site.xml` and `hdfs-site.xml` for `hdfs://` locations. Default: the configuration file's
+    /// folder.
     pub conf_dir: Option<PathBuf>,
-    /// Memory for bytes on their way, shared by all streams, MiB; what does not fit waits. Default 128, at least 16.
+    /// Memory for data in transit, in MiB, shared by all streams. Streams that do not fit wait. Default 128, at least
+    /// 16.
     pub memory_budget_mib: u64,
-    /// Serve `null://` locations, which throw away what is put there: for measurements. Default false.
+    /// Whether to serve `null://` locations, which discard all data, for benchmarks. Default false.
     pub allow_null: bool,
     /// How long a stopping broker lets running requests finish, seconds. Default 30.
     pub drain_seconds: Live,
-    /// How long a connection to a storage is kept without use, seconds. Default 600.
+    /// How long an idle storage connection is kept open, in seconds. Default 600.
     pub store_idle_seconds: Live,
-    /// Bytes per second that all clients together may send into storages, whatever the clusters allow; 0 is no limit.
+    /// Total upload limit for all clients, in bytes per second, on top of any limits set by clusters; 0 is no limit.
     /// Default 0.
     pub max_upload_bytes_per_second: Live,
-    /// Likewise, out of storages. Default 0.
+    /// Total download limit for all clients, in bytes per second, on top of any limits set by clusters; 0 is no limit.
+    /// Default 0.
     pub max_download_bytes_per_second: Live,
-    /// Logs.
+    /// Logging options.
     pub log: LogConfig,
 }
 
@@ -87,13 +90,13 @@ impl Options for Config {
     }
 }
 
-/// Longest times, seconds: some 30 years.
+/// Upper bound for duration options, in seconds (about 30 years).
 const MOST_SECONDS: u64 = 1_000_000_000;
 const SMALLEST_BUDGET_MIB: u64 = 16;
 const LARGEST_BUDGET_MIB: u64 = 1 << 20;
 
 impl Config {
-    /// Refuse values that cannot work, by the name of the option.
+    /// Validates the options. The error names the invalid one.
     pub fn check(&self) -> Result<()> {
         for (option, address) in [("listen", &self.listen), ("http_listen", &self.http_listen)] {
             let port = address.rsplit_once(':').map(|(_, port)| port.parse::<u16>());

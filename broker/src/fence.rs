@@ -1,9 +1,9 @@
-//! Requests of a leader that another has followed are refused: before they are served and, for a write, once more when its
-//! last byte is here; then the object does not become visible.
+//! Fences off requests from deposed leaders. The term is checked before a request is served, and again at the end of a
+//! write's body, so that a deposed leader's object never becomes visible.
 //!
-//! A frontend that was frozen in the middle of its work and wakes does not know yet that another leads. What backends send
-//! is not marked: they refuse tasks of an older leader themselves, and work that they have begun for one is the very work
-//! that the next one asks for. Nothing is durable: after a restart the first ping of the leader tells who it is.
+//! A frontend that wakes from a pause may not know yet that it was replaced. Backend requests carry no term: backends
+//! reject tasks from older leaders themselves, and a new leader asks for the same work that they have already started.
+//! Nothing is persisted; after a restart the leader's first ping restores the term.
 
 use coffer_proto::v1::{LeaderMark, StorageSpec};
 use coffer_stdx::{Error, Result};
@@ -12,17 +12,17 @@ use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Clusters whose leaders are remembered; a broker serves a few.
+/// Maximum number of clusters whose terms are tracked. A broker normally serves only a few.
 const MAX_CLUSTERS: usize = 1_024;
 
-/// The latest leader of each cluster that spoke here; clones share it.
+/// The highest leader term seen for each cluster. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct Fences {
     latest: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 impl Fences {
-    /// Refuse a leader that another has followed; remember a later one.
+    /// Rejects a term lower than the highest seen, and records a higher one.
     pub fn check(&self, mark: &LeaderMark) -> Result<()> {
         // Nothing panics while it holds the lock.
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -40,12 +40,12 @@ impl Fences {
         Ok(())
     }
 
-    /// [`Fences::check`] of a request, if it speaks for a leader.
+    /// Applies [`Fences::check`] if the request carries a leader's term.
     pub fn admit(&self, spec: Option<&StorageSpec>) -> Result<()> {
         spec.and_then(|spec| spec.leader.as_ref()).map_or(Ok(()), |mark| self.check(mark))
     }
 
-    /// A body whose end is an error when another leader has come meanwhile.
+    /// Wraps `body` so that it ends in an error if a newer leader has appeared in the meantime.
     pub fn guarded(&self, body: ByteStream, spec: Option<&StorageSpec>) -> ByteStream {
         let Some(mark) = spec.and_then(|spec| spec.leader.clone()) else { return body };
         let fences = self.clone();

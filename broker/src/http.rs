@@ -14,20 +14,20 @@ use coffer_store::Budget;
 use serde_json::json;
 use std::sync::Arc;
 
-/// What the pages show.
+/// The state that the HTTP handlers use.
 #[derive(Debug)]
 pub struct Pages {
-    /// The numbers.
+    /// The broker's metrics.
     pub metrics: Metrics,
-    /// Budgets by the name of their share.
+    /// The memory budgets, by share name.
     pub budgets: Vec<(&'static str, Budget)>,
-    /// Whether metrics are for everybody.
+    /// Whether `/metrics` is served without a token.
     pub metrics_public: bool,
-    /// Whether the broker is stopping.
+    /// The shutdown signal, which determines readiness.
     pub shutdown: Shutdown,
 }
 
-/// The routes.
+/// Builds the HTTP router.
 pub fn router(pages: Pages) -> Router {
     let public = pages.metrics_public;
     let need_token = from_fn(move |request, next| need_metrics_token(public, request, next));
@@ -43,7 +43,7 @@ async fn health(State(pages): State<Arc<Pages>>) -> Response {
     }
 }
 
-/// A broker keeps nothing, so it is ready as long as it does not stop.
+/// A broker is stateless, so it is ready unless it is shutting down.
 async fn ready(State(pages): State<Arc<Pages>>) -> Response {
     match pages.shutdown.is_begun() {
         true => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"status": "stopping"}))).into_response(),

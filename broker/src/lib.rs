@@ -1,11 +1,11 @@
 //! The broker: the object store trait, served over gRPC.
 //!
-//! A broker keeps nothing. It turns the seven calls of broker.proto into calls on a [`coffer_store::Store`], bounds the
-//! memory they need, and counts them. Killing it loses the streams that pass through it and nothing else: an object
-//! that was not complete is not visible, and its sender tries again here or at another broker.
+//! A broker is stateless. It turns the calls of broker.proto into calls on a [`coffer_store::Store`], bounds their
+//! memory and counts them. Killing it loses only the streams in progress: an incomplete object is never visible, and
+//! its sender retries on this or another broker.
 //!
-//! Modules, bottom to top: `config`, `limits`, `metrics`, `fence`, `callers` | `stores`, `admission`, `pace` | `receive` |
-//! `service`, `http`.
+//! Modules, bottom to top: `config`, `limits`, `metrics`, `fence`, `callers` | `stores`, `admission`, `pace` |
+//! `receive` | `service`, `http`.
 
 pub mod admission;
 pub mod callers;
@@ -48,7 +48,7 @@ pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
     Bound::bind(config).await?.serve(shutdown).await
 }
 
-/// A broker that has its ports but does not serve yet.
+/// A broker that has bound its ports but is not serving yet.
 #[derive(Debug)]
 pub struct Bound {
     config: Arc<Config>,
@@ -57,7 +57,7 @@ pub struct Bound {
 }
 
 impl Bound {
-    /// Take the ports.
+    /// Validates the configuration, loads the certificates and secret, and binds the ports.
     pub async fn bind(config: Config) -> Result<Bound> {
         config.check()?;
         tls::load(&config.tls)?;
@@ -72,12 +72,12 @@ impl Bound {
         Ok(Bound { config: Arc::new(config), grpc, http })
     }
 
-    /// Where gRPC answers; the port is real even when the configured one is 0.
+    /// The bound gRPC address, with the actual port if 0 was configured.
     pub fn grpc_address(&self) -> Result<SocketAddr> {
         self.grpc.local_addr().context(|| "look at the gRPC port")
     }
 
-    /// Where HTTP answers.
+    /// The bound HTTP address.
     pub fn http_address(&self) -> Result<SocketAddr> {
         self.http.local_addr().context(|| "look at the HTTP port")
     }
@@ -141,7 +141,7 @@ impl Bound {
     }
 }
 
-/// Say which directories cannot be written; repositories that are only read may lie there.
+/// Warns about read-only roots. They are not an error, because they may hold read-only repositories.
 fn look_at(roots: &[PathBuf]) {
     for root in roots {
         let shown = root.display();
@@ -155,8 +155,8 @@ fn look_at(roots: &[PathBuf]) {
     }
 }
 
-/// New connections until the shutdown begins, which closes the port: left open, the kernel would go on taking connections
-/// that nobody serves, and whoever made them would wait instead of asking another broker.
+/// Yields new connections until shutdown, then closes the port. Otherwise the kernel would keep accepting connections,
+/// and clients would wait instead of failing over.
 fn until_shutdown(listener: TcpListener, shutdown: &Shutdown) -> impl Stream<Item = std::io::Result<Io>> + use<> {
     stream::unfold((incoming(listener), shutdown.token()), |(mut connections, token)| async move {
         tokio::select! {
@@ -166,13 +166,13 @@ fn until_shutdown(listener: TcpListener, shutdown: &Shutdown) -> impl Stream<Ite
     })
 }
 
-/// Until the time after the beginning of the shutdown is up.
+/// Completes `drain_seconds` after the shutdown begins.
 async fn drained(shutdown: &Shutdown, config: &Config) {
     shutdown.begun().await;
     tokio::time::sleep(Duration::from_secs(config.drain_seconds.get())).await;
 }
 
-/// What changed options lead to, where they are not simply read when they are needed.
+/// Applies changed options that are cached. The others are re-read on each use.
 fn follow(config: &Config, changed: &Changes, pace: &Pace) -> Result<()> {
     pace.configure(config.max_upload_bytes_per_second.get(), config.max_download_bytes_per_second.get());
     if changed.contains_key("log.level") { config.log.apply() } else { Ok(()) }

@@ -1,36 +1,36 @@
-//! Every bound of a broker that is not an option.
+//! The broker's fixed limits.
 
 use std::time::Duration;
 
-/// What one reading stream holds: two pieces read ahead, one message, and what the connection has not sent yet.
+/// Memory per read stream: two read-ahead pieces, one message, and the connection's unsent data.
 pub const READ_STREAM_BYTES: u64 = 2 << 20;
-/// What one writing stream holds: a piece being gathered, one being written, and one message.
+/// Memory per write stream: one piece being collected, one being written, and one message.
 pub const WRITE_STREAM_BYTES: u64 = 4 << 20;
-/// What a writing stream takes at least, however short its object is said to be.
+/// Minimum memory reserved by a write stream, however small its length hint.
 pub const SMALLEST_WRITE_BYTES: u64 = 64 << 10;
-/// What reads of statements, and their writes, may take beyond the budget when jobs have all of it.
+/// Extra memory for statements' reads, and as much for their writes, when jobs have exhausted the budget.
 pub const RESERVE_BYTES: u64 = 4 << 20;
-/// Stores kept open.
+/// Maximum number of stores kept open.
 pub const OPEN_STORES: usize = 256;
-/// How often stores are looked at for idleness.
+/// Interval between checks for idle stores.
 pub const SWEEP_EVERY: Duration = Duration::from_secs(30);
-/// A writing peer that sends nothing for so long is taken for gone.
+/// A client that sends nothing for this long during a write is considered dead.
 pub const SILENCE: Duration = Duration::from_secs(300);
 
-/// How a memory budget is divided. Reads and writes have shares of their own, so that a peer that copies from one to
-/// the other cannot end up waiting for itself; S3 uploads hold whole parts.
+/// The division of the memory budget. Reads and writes have separate shares, so that a client copying from one stream
+/// to another cannot deadlock. S3 uploads also need a share for whole parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shares {
-    /// For reading streams.
+    /// Bytes for read streams.
     pub reads: u64,
-    /// For writing streams.
+    /// Bytes for write streams.
     pub writes: u64,
-    /// For parts of uploads.
+    /// Bytes for upload parts.
     pub parts: u64,
 }
 
 impl Shares {
-    /// The shares of a budget of `mib`.
+    /// Divides a budget of `mib` MiB.
     pub fn of(mib: u64) -> Shares {
         let total = mib << 20;
         Shares { reads: total / 4, writes: total / 4, parts: total / 2 }
@@ -46,7 +46,7 @@ mod tests {
     use coffer_store::{Budget, PutOptions, Store};
     use futures::{StreamExt, stream};
 
-    /// How a put of 5 TiB into S3 ends whose body fails at its beginning.
+    /// Starts a 5 TiB put to S3 with a body that fails immediately, and returns the error.
     async fn put_largest(budget_mib: u64) -> Error {
         let properties = [("s3.region", "r"), ("s3.access_key", "a"), ("s3.secret_key", "b")];
         let properties = properties.map(|(key, value)| (key.to_owned(), value.to_owned())).into();

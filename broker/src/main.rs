@@ -1,4 +1,5 @@
-//! Starts the broker. Exit codes: 0 stopped as asked, 1 failed while running, 2 wrong arguments or configuration.
+//! Starts the broker. Exit codes: 0 for a requested stop, 1 for a runtime failure, 2 for invalid arguments or
+//! configuration.
 
 use clap::Parser;
 use coffer_broker::config::Config;
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// What is left of requests may take so long to end.
+/// How long the runtime waits for remaining work at exit.
 const END_WITHIN: Duration = Duration::from_secs(2);
 
 /// Coffer broker: an object store proxy over gRPC.
@@ -56,12 +57,12 @@ fn serve(config: Config) -> Result<()> {
         shutdown.on_signals()?;
         coffer_broker::run(config, shutdown).await
     });
-    // A thread that looks at a mount whose server is gone never ends.
+    // A thread blocked on a dead mount never finishes, so bound the wait.
     runtime.shutdown_timeout(END_WITHIN);
     outcome
 }
 
-/// 2: the configuration is wrong, starting again changes nothing.
+/// The exit code: 2 for invalid configuration, which a restart cannot fix, otherwise 1.
 fn code_of(error: &Error) -> u8 {
     if error.kind() == ErrorKind::Invalid { 2 } else { 1 }
 }

@@ -1,10 +1,10 @@
-//! Every metric of a broker.
+//! The broker's Prometheus metrics.
 
 use coffer_stdx::{Error, Result};
 use coffer_store::Budget;
 use prometheus::{Encoder, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
 
-/// The numbers of one broker.
+/// The metrics of one broker.
 #[derive(Debug, Clone)]
 pub struct Metrics {
     registry: Registry,
@@ -20,7 +20,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// All zero.
+    /// Creates and registers all metrics.
     pub fn new() -> Result<Metrics> {
         let registry = Registry::new();
         let metrics = Metrics::build(registry);
@@ -51,14 +51,14 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// A request begins; the gauge falls when the answer is dropped.
+    /// Counts a request as in flight until the returned guard is dropped.
     pub fn begin(&self, operation: &'static str) -> InFlight {
         let gauge = self.in_flight.with_label_values(&[operation]);
         gauge.inc();
         InFlight { gauge }
     }
 
-    /// Requests being served.
+    /// Number of requests in flight.
     pub fn running(&self) -> u32 {
         use prometheus::core::Collector;
         let running: f64 = self
@@ -71,17 +71,17 @@ impl Metrics {
         running.max(0.0) as u32
     }
 
-    /// A request ended.
+    /// Counts a finished request by operation and outcome.
     pub fn end(&self, operation: &'static str, outcome: &str) {
         self.requests.with_label_values(&[operation, outcome]).inc();
     }
 
-    /// Requests that ended so, for tests and health checks.
+    /// Number of finished requests with this operation and outcome, for tests and health checks.
     pub fn ended(&self, operation: &str, outcome: &str) -> u64 {
         self.requests.with_label_values(&[operation, outcome]).get()
     }
 
-    /// The text format, with the budgets as they are now.
+    /// Updates the budget gauges and renders all metrics in the Prometheus text format.
     pub fn render(&self, budgets: &[(&str, &Budget)]) -> Result<String> {
         for (share, budget) in budgets {
             self.budget.with_label_values(&[*share, "used"]).set(budget.used() as i64);
@@ -94,7 +94,7 @@ impl Metrics {
     }
 }
 
-/// A request being served.
+/// A guard that counts a request as in flight.
 #[derive(Debug)]
 pub struct InFlight {
     gauge: IntGauge,

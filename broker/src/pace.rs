@@ -1,17 +1,17 @@
-//! How fast bytes may pass this broker: its own limit over everything, and one per repository.
+//! The broker's rate limits: one overall limit, and one per repository.
 //!
-//! The limits of repositories come with requests and, for streams that run already, with the pings of the leading
-//! frontend. The broker's own limit is the smallest of what its configuration and the clusters that use it say.
+//! Repository limits arrive with requests and, for streams already running, with the leader's pings. The overall limit
+//! is the lowest of the configured one and those set by the clusters that use the broker.
 
 use coffer_proto::v1::{LimitInUse, PingRequest, RateLimit};
 use coffer_store::rate::{Limits, Pair};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Clusters whose limits are remembered; a broker serves a few.
+/// Maximum number of clusters whose limits are tracked. A broker normally serves only a few.
 const MAX_CLUSTERS: usize = 64;
 
-/// Every limit of a broker.
+/// All rate limits of a broker.
 #[derive(Debug, Default)]
 pub struct Pace {
     configured: Mutex<(u64, u64)>,
@@ -21,22 +21,22 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Bytes per second that may come in and go out; 0: no limit.
+    /// Creates the limits from the configured overall rates, in bytes per second; 0 means unlimited.
     pub fn new(upload: u64, download: u64) -> Pace {
         let pace = Pace::default();
         pace.configure(upload, download);
         pace
     }
 
-    /// The configuration says another limit now.
+    /// Updates the configured overall rates.
     pub fn configure(&self, upload: u64, download: u64) {
-        // Nothing panics while it holds the locks with an entry half changed.
+        // Poisoning is harmless: no code panics while changing an entry.
         let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         *self.configured.lock().unwrap_or_else(PoisonError::into_inner) = (upload, download);
         self.settle(&said);
     }
 
-    /// Take in what a ping says.
+    /// Applies the limits carried by a leader's ping.
     pub fn hear(&self, ping: &PingRequest) {
         for limit in &ping.limits {
             self.repositories.learn(limit);
@@ -51,7 +51,7 @@ impl Pace {
         self.settle(&said);
     }
 
-    /// The smallest of all limits holds.
+    /// Sets the overall limit to the lowest of the configured and cluster-set limits.
     fn settle(&self, said: &BTreeMap<String, RateLimit>) {
         let configured = *self.configured.lock().unwrap_or_else(PoisonError::into_inner);
         let smallest = |configured, of: fn(&RateLimit) -> u64| {
@@ -66,12 +66,12 @@ impl Pace {
         }
     }
 
-    /// The limits of repositories that have something to do: the leader gives more to those who work.
+    /// The repository limits with recent traffic. The leader gives larger shares to active brokers.
     pub fn in_use(&self) -> Vec<LimitInUse> {
         self.repositories.in_use()
     }
 
-    /// The limits that a request of this repository keeps.
+    /// The limits that apply to a request: its repository's, if any, and the overall limit.
     pub fn of(&self, repository: Option<&RateLimit>) -> Vec<Arc<Pair>> {
         let repository = repository.map(|limit| self.repositories.learn(limit));
         repository.into_iter().chain([Arc::clone(&self.own)]).collect()

@@ -1,15 +1,15 @@
-//! The receiving end of a put: messages become a body that ends well only when every check passed.
+//! The receiving end of a put: turns messages into a body that succeeds only if every check passes.
 //!
-//! A peer sends chunks only when it was told that it may, which is when the store below asks for the first one: by then
-//! the put has all the memory it needs to get on. Otherwise the bytes of those that wait would fill the window of the
-//! connection, and those they wait for would starve.
+//! The client sends chunks only after a ready signal, which is sent when the store first polls the body. By then the
+//! put has all the memory it needs. Otherwise queued puts would fill the connection's flow control window and starve
+//! the running ones.
 //!
-//! Grammar: open, chunk*, finish. Chunks follow each other without gap, each matches its CRC32C, and the finish message
-//! states the length and the CRC32C of those sums. Anything else, and a stream that just ends, is an error in the body, so
-//! that the store below throws away what it has: nothing becomes visible.
+//! Grammar: open, chunk*, finish. Chunks are contiguous and each matches its CRC32C. The finish message carries the
+//! length and a CRC32C of the chunk CRCs. Any violation, or an early end, is a body error, so the store discards the
+//! data.
 //!
-//! Bytes that are not those that were sent were changed between the two processes. That may pass and blames neither the
-//! sender's files nor the storage, so it is `Unavailable` here and not `Corrupt`.
+//! A checksum mismatch means corruption between the two processes, not in the sender's files or the storage. It is
+//! therefore `Unavailable` and not `Corrupt`.
 
 use crate::limits::SILENCE;
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::oneshot;
 use tonic::Status;
 
-/// The opening message.
+/// Reads the open message that must start a put.
 pub async fn opening<S>(messages: &mut S) -> Result<OpenWrite>
 where
     S: Stream<Item = Result<WriteObject, Status>> + Send + Unpin,
@@ -36,14 +36,14 @@ where
     }
 }
 
-/// The messages after the opening one as a checked body. `ready` is told when the first one is wanted, `count` the size
-/// of each chunk.
+/// Turns the remaining messages into a verified body. Signals `ready` on the first poll, and calls `count` with each
+/// chunk's size.
 pub fn body<S>(messages: S, ready: oneshot::Sender<()>, count: impl Fn(u64) + Send + 'static) -> ByteStream
 where
     S: Stream<Item = Result<WriteObject, Status>> + Send + Unpin + 'static,
 {
     let asked = stream::once(async move {
-        // A peer that is gone shows in its messages.
+        // If the client is gone, its message stream reports that.
         let _ = ready.send(());
         Ok(Bytes::new())
     });
@@ -52,8 +52,8 @@ where
             Some((Kind::Chunk(chunk), data)) => Ok(Some((sum.add(&chunk, data)?, (messages, sum)))),
             Some((Kind::Finish(finish), _)) => {
                 sum.finish(&finish)?;
-                // Read to the very end: a stream that is dropped before counts as reset, and a connection with too many
-                // of those is closed by the transport.
+                // Read to the end of the stream. Dropping it early counts as a reset, and the transport closes a
+                // connection with too many resets.
                 match next(&mut messages).await? {
                     None => Ok(None),
                     Some(_) => Err(Error::invalid("a message came after the finish message of a put")),
@@ -66,7 +66,7 @@ where
     asked.chain(chunks.inspect_ok(move |chunk: &Bytes| count(chunk.len() as u64))).boxed()
 }
 
-/// A small object that came in one message.
+/// Verifies the size and CRC32C of a small object sent in one message.
 pub fn whole(data: Bytes, sum: u32) -> Result<Bytes> {
     if data.len() > SMALL_OBJECT_BYTES {
         return Err(Error::invalid(format!(
@@ -97,7 +97,7 @@ where
     }
 }
 
-/// What arrived so far.
+/// The running length and checksum of the received chunks.
 #[derive(Debug, Default, Clone, Copy)]
 struct Sum {
     length: u64,

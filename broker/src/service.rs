@@ -1,13 +1,13 @@
-//! broker.proto in front of the stores. Stateless: every request names its storage.
+//! Implements broker.proto on top of the stores. Stateless: every request names its storage.
 //!
-//! Each request is counted, timed and logged once, here, with its job and location and never with its properties. A
-//! stream takes its memory from the budget before it touches the storage and gives it back when it ends, however it ends.
+//! Each request is counted, timed and logged once, here, with its job and location but never its properties. A stream
+//! reserves memory before it touches the storage and releases it however it ends.
 //!
-//! A request whose sender waits for it says how patient that is; it ends in time, with the cause that the storage gave.
-//! Those are the small requests of statements. They queue behind no job, for a rate or for memory: a slow backup must not keep
-//! anybody from giving it new keys.
+//! The small requests of SQL statements carry a timeout (`patience_ms`), and fail within it with the storage's last
+//! error. They never queue behind jobs for rate limits or memory, so a slow backup cannot block the statement that
+//! gives it new keys.
 //!
-//! Calls of one message are here; streams of bytes in `objects`.
+//! Unary calls are handled here, and byte streams in `objects`.
 
 mod objects;
 
@@ -35,7 +35,7 @@ use tracing::{Instrument, Span};
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// The service; clones share everything.
+/// The broker's gRPC service. Clones share all state.
 #[derive(Debug, Clone)]
 pub struct Service {
     stores: Arc<Stores>,
@@ -49,19 +49,19 @@ pub struct Service {
     started_ms: u64,
 }
 
-/// The memory of a broker.
+/// The broker's memory budgets.
 #[derive(Debug, Clone)]
 pub struct Memory {
-    /// For reading streams.
+    /// Admission for read streams.
     pub reads: Admission,
-    /// For writing streams.
+    /// Admission for write streams.
     pub writes: Admission,
-    /// For parts of uploads; the stores take from it.
+    /// The budget from which stores reserve upload parts.
     pub parts: Budget,
 }
 
 impl Service {
-    /// Serve `stores`, within `memory` and at `pace`.
+    /// Creates a service for `stores`, limited by `memory` and the rate limits in `pace`.
     pub fn new(stores: Arc<Stores>, metrics: Metrics, pace: Arc<Pace>, memory: Memory) -> Service {
         let Memory { reads, writes, parts } = memory;
         let (fences, callers) = (Fences::default(), Callers::default());
@@ -100,13 +100,12 @@ impl Service {
     }
 }
 
-/// How long the sender of a request waits.
+/// The client's timeout for a request, if it set one.
 fn patience(storage: &Option<v1::StorageSpec>) -> Option<Duration> {
     let ms = storage.as_ref().map_or(0, |storage| storage.patience_ms);
     (ms > 0).then(|| Duration::from_millis(u64::from(ms)))
 }
 
-/// `work`, unless patience ends before.
 async fn patiently<T>(patience: Option<Duration>, work: impl Future<Output = Result<T>>) -> Result<T> {
     let Some(limit) = patience else { return work.await };
     let late = || {
@@ -118,13 +117,13 @@ async fn patiently<T>(patience: Option<Duration>, work: impl Future<Output = Res
     retry::within(limit, late, work).await
 }
 
-/// A request being served: says once how it ended.
+/// A request in progress. Logs and counts its outcome exactly once.
 #[derive(Debug)]
 struct Running {
     operation: &'static str,
     location: String,
     path: String,
-    /// For whom it is, around every log line.
+    /// The span that adds the job and task to each log line.
     span: Span,
     patience: Option<Duration>,
     started: Instant,
@@ -144,7 +143,7 @@ impl Running {
         let _for_whom = self.span.enter();
         match error {
             None => tracing::debug!(operation, location, path, ms, "served"),
-            // Asking whether something is there is no fault.
+            // `NotFound` is a normal result of an existence check, so do not warn.
             Some(error) if error.kind() == ErrorKind::NotFound => {
                 tracing::debug!(operation, location, path, ms, %error, "not found");
             }
@@ -152,12 +151,12 @@ impl Running {
         }
     }
 
-    /// `work` for this request, unless the patience of who sent it ends before.
+    /// Runs `work` in this request's span, with the client's timeout.
     fn patiently<T, W: Future<Output = Result<T>>>(&self, work: W) -> impl Future<Output = Result<T>> + use<T, W> {
         patiently(self.patience, work).instrument(self.span.clone())
     }
 
-    /// There is no memory for it here and now.
+    /// Ends the request with a busy status, because no memory is available.
     fn refuse(mut self, why: &str) -> Status {
         self.end(Some(&Error::limit(why)));
         busy(why)
@@ -173,7 +172,7 @@ impl Running {
         outcome.map(Response::new).map_err(|error| to_status(&error))
     }
 
-    /// Answers with a listing. Stores list lazily, so the sender's timeout applies to the first entry.
+    /// Responds with a listing. Stores list lazily, so the client's timeout covers fetching the first entry.
     async fn listing<T: Send + 'static>(
         self,
         entries: impl Future<Output = Result<BoxStream<'static, Result<T>>>>,
@@ -189,7 +188,7 @@ impl Running {
         }
     }
 
-    /// The items of a stream as answers; the request ends with it.
+    /// Converts a stream into responses, and ends the request when the stream ends.
     fn answers<T: Send + 'static>(
         mut self,
         items: impl Stream<Item = Result<T>> + Send + 'static,
@@ -211,7 +210,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // A request that is dropped before its end was given up by its peer.
+        // A request that is dropped before it ends was cancelled by the client.
         self.end(Some(&Error::cancelled("the peer gave up")));
     }
 }

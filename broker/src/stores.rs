@@ -1,8 +1,8 @@
-//! Stores kept open, so that a stream of small requests does not set up a connection each.
+//! A cache of open stores, so that small requests do not each set up a connection.
 //!
-//! Keyed by everything that describes the storage, credentials included: two clients share a store only when they know
-//! the same secret. Of a location in HDFS the configuration files beside the broker are part of that: one that was edited
-//! holds from the next request on. What is idle is dropped; when too many are open the one unused for longest is.
+//! The key is the whole storage description including credentials, so two clients share a store only if they know the
+//! same secret. For HDFS it also covers the broker's configuration files, so an edit applies from the next request.
+//! Idle stores are dropped, and the least recently used one is evicted when the cache is full.
 
 use crate::limits::OPEN_STORES;
 use crate::metrics::Metrics;
@@ -17,7 +17,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Location, properties, configuration files, and the patience of who asks.
+/// The cache key: location, properties, configuration file stamp, and the client's timeout.
 type Key = (String, BTreeMap<String, String>, Stamp, u32);
 
 /// The open stores of a broker.
@@ -42,7 +42,7 @@ impl fmt::Debug for Stores {
 }
 
 impl Stores {
-    /// None open. `parts` is the memory for parts of uploads.
+    /// Creates an empty cache. `parts` is the memory budget for upload parts.
     pub fn new(access: LocalAccess, allow_null: bool, parts: Budget, metrics: Metrics) -> Stores {
         Stores { access, allow_null, parts, metrics, open: Mutex::default() }
     }
@@ -52,14 +52,14 @@ impl Stores {
         let spec = spec.ok_or_else(|| Error::invalid("the request names no storage"))?;
         let properties = spec.properties.iter().map(|(key, value)| (key.clone(), value.clone())).collect();
         let conf_dir = self.access.conf_dir.as_deref().filter(|_| spec.location.starts_with("hdfs:"));
-        // A store in memory is its objects: there must be one for all.
+        // An in-memory store holds its objects itself, so all clients must share one instance.
         let patience_ms = if spec.location.starts_with("memory:") { 0 } else { spec.patience_ms };
         let key = (spec.location.clone(), properties, conf_dir.map(stamp).unwrap_or_default(), patience_ms);
         if let Some(entry) = self.open().get_mut(&key) {
             entry.used = now;
             return Ok(Arc::clone(&entry.store));
         }
-        // Opening looks at directories; nobody else waits for that. Two that open at once differ in nothing.
+        // Open outside the lock, because it may access directories. Concurrent opens create equivalent stores.
         let store = self.connect(spec).await?;
         let mut open = self.open();
         if open.len() >= OPEN_STORES {
@@ -71,7 +71,7 @@ impl Stores {
         Ok(store)
     }
 
-    /// Drop what was not used since `idle` before `now`.
+    /// Drops the stores that have been unused for `idle` at time `now`.
     pub fn sweep(&self, now: Instant, idle: Duration) {
         let mut open = self.open();
         open.retain(|_, entry| now.saturating_duration_since(entry.used) < idle);
@@ -82,15 +82,15 @@ impl Stores {
         if self.allow_null && spec.location.starts_with("null://") {
             return Ok(Arc::new(NullStore));
         }
-        // Lives as long as it is not idle: for tests.
+        // For tests. The objects are lost when the idle store is dropped.
         if self.allow_null && spec.location.starts_with("memory://") {
             return Ok(Arc::new(MemoryStore::new()));
         }
-        // A broker never goes through another broker, and limits are those of a request, not of a store.
+        // A broker never forwards to another broker, and rate limits apply per request, not per store.
         let spec = StorageSpec { brokers: Vec::new(), limit: None, ..spec };
         match spec.patience_ms {
             0 => open_within_aside(&spec, &self.access, &self.parts).await,
-            // What a statement writes fits into the memory of its stream, and waits for no part of a job.
+            // A statement's writes fit in their stream's memory, so they do not wait for the part budget that jobs use.
             _ => open_aside(&spec, &self.access).await,
         }
     }

@@ -1,4 +1,4 @@
-//! The contract suite, and what it cannot say, against a store reached through brokers.
+//! The contract suite and broker-specific tests, run against stores accessed through brokers.
 
 use bytes::Bytes;
 use coffer_broker::Bound;
@@ -55,7 +55,7 @@ fn remote(location: String, brokers: &[&str]) -> Result<Arc<dyn Store>> {
     open(&spec(location, brokers), &LocalAccess::default())
 }
 
-/// A location behind the broker, with a wire in front of the broker.
+/// Opens a location through the broker, with a fault-injecting proxy in front of the broker.
 async fn behind(broker: &Running, location: String) -> Result<(Arc<dyn Store>, Arc<Wire>)> {
     let wire = Arc::new(Wire::to(&broker.address).await?);
     Ok((remote(location, &[wire.address()])?, wire))
@@ -76,7 +76,7 @@ async fn a_directory_behind_a_broker_keeps_the_contract() -> Result<()> {
     let (store, wire) = behind(&broker, below(&dir)).await?;
     let outside = remote("file:///etc".to_owned(), &[&broker.address])?;
     Suite::new(store, "suite").wire(wire, true).denied(outside, true).run().await?;
-    // What was cancelled or cut off may still be on its way out.
+    // Cancelled or interrupted writes may still be finishing.
     eventually(async || {
         let page = get(&broker.http, "/metrics").await.unwrap_or_default();
         page.contains("coffer_broker_requests_in_flight{operation=\"write\"} 0")
@@ -88,7 +88,7 @@ async fn a_directory_behind_a_broker_keeps_the_contract() -> Result<()> {
     broker.ended.await.unwrap()
 }
 
-/// With the smallest budget, so that one put at a time has memory for its parts, and with the bucket in the host.
+/// Uses the minimum budget, so that only one put at a time has part memory, and virtual-hosted addressing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn s3_behind_a_broker_keeps_the_contract() -> Result<()> {
     let test = "broker contract::s3_behind_a_broker_keeps_the_contract";
@@ -113,7 +113,6 @@ async fn s3_behind_a_broker_keeps_the_contract() -> Result<()> {
     Suite::new(store, "suite").wire(wire, true).denied(stranger, true).run().await
 }
 
-/// One request over plain HTTP/1.0.
 async fn get(address: &str, path: &str) -> Result<String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut connection = tokio::net::TcpStream::connect(address).await?;
@@ -123,7 +122,7 @@ async fn get(address: &str, path: &str) -> Result<String> {
     Ok(answer)
 }
 
-/// In a sparse file of more than 5 GiB, with offsets written where they point to: one that was cut would show.
+/// Uses a sparse file over 5 GiB with each offset written at its own position, so a truncated offset would be detected.
 #[tokio::test]
 async fn offsets_beyond_4_gib_are_kept_directly_and_through_a_broker() -> Result<()> {
     const LENGTH: u64 = (5 << 30) + 3;
@@ -256,7 +255,6 @@ async fn a_port_in_use_is_named() -> Result<()> {
     Ok(())
 }
 
-/// Wait until something holds; the test's own time limit ends a wait in vain.
 async fn eventually(mut holds: impl AsyncFnMut() -> bool) {
     let wait = async {
         while !holds().await {

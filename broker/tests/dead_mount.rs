@@ -1,5 +1,5 @@
-//! A directory on a mount whose server is gone, as an NFS mount may be: whoever looks at it stands still, and the broker
-//! must not.
+//! A dead mount, such as NFS with its server down, blocks every call that touches it. The broker must keep serving
+//! other requests.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod process;
@@ -15,13 +15,12 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Calls to the dead mount.
 const AT_ONCE: usize = 160;
 
-/// A file system that answers nothing; unmounted when dropped.
+/// A FUSE file system that never responds. Unmounted when dropped.
 struct Dead {
     at: PathBuf,
-    // Whoever waits is let go when it is closed.
+    // Closing the device unblocks all waiting calls.
     _device: File,
 }
 
@@ -30,7 +29,7 @@ impl Dead {
         std::fs::create_dir_all(at).ok()?;
         let device = File::options().read(true).write(true).open("/dev/fuse").ok()?;
         let options = format!("fd={},rootmode=40000,user_id=0,group_id=0", device.as_raw_fd());
-        // For mount alone.
+        // Let only the `mount` command inherit the descriptor.
         fcntl_setfd(&device, FdFlags::empty()).ok()?;
         let status = Command::new("mount").args(["-i", "-t", "fuse", "-o", &options, "none"]).arg(at).status();
         fcntl_setfd(&device, FdFlags::CLOEXEC).ok()?;
@@ -62,7 +61,7 @@ async fn a_dead_mount_holds_up_nobody_else() -> Result<()> {
         patience_ms: 300,
         ..StorageSpec::default()
     };
-    // Each is tried several times, at a location of its own: in all more than a process has threads.
+    // Each call uses its own location and is retried, so together they need more threads than the process has.
     let looks = (0..AT_ONCE).map(|at| {
         let spec = spec(format!("file://{}/dead/{at}", dir.path().display()));
         async move { open(&spec, &LocalAccess::default())?.stat("a").await }

@@ -1,5 +1,5 @@
-//! SIGTERM to a real broker process while streams pass through it: they end well, nothing new begins, and what does not
-//! end in time is cut off without a trace.
+//! Sends SIGTERM to a real broker process with streams in progress. They complete, no new ones start, and those that
+//! exceed the drain time are aborted without leaving data.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod process;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
-/// More than all windows and buffers on the way hold, so that a read is under way until it is read.
+/// Larger than all windows and buffers in the path, so that a read stays in progress until it is consumed.
 const LARGE: usize = 48 << 20;
 
 fn location(dir: &Path) -> String {
@@ -27,7 +27,7 @@ fn broker(dir: &Path, drain_seconds: u32) -> std::io::Result<Broker> {
     Broker::start(&[], &format!("local_roots = ['{}']\ndrain_seconds = {drain_seconds}", dir.display()))
 }
 
-/// A body that stands still after its first 3 MiB until it is told to end, and says when it got there.
+/// A body that pauses after 3 MiB, signals that it got there, and waits for a signal to finish.
 fn halting() -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
     let (reached, waits) = oneshot::channel();
     let (go, gone) = oneshot::channel();
@@ -47,8 +47,8 @@ async fn until_nobody_listens(address: &str) {
     }
 }
 
-/// Take over the port that the broker closed and hang up on the writer's pings. The second ping shows that the writer saw
-/// the first one fail and carried on.
+/// Takes over the port that the broker closed, and drops the writer's ping connections. A second ping shows that the
+/// writer saw the first one fail and continued.
 async fn until_a_ping_has_failed(address: &str) -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::bind(address).await?;
     for _ in 0..2 {
@@ -57,7 +57,7 @@ async fn until_a_ping_has_failed(address: &str) -> std::io::Result<()> {
     Ok(())
 }
 
-/// What is there, without a broker.
+/// Lists the stored objects directly, without a broker.
 async fn names(dir: &Path) -> Result<Vec<String>> {
     let access = LocalAccess { roots: vec![dir.to_owned()], ..LocalAccess::default() };
     let direct = open(&StorageSpec { location: location(dir), ..StorageSpec::default() }, &access)?;

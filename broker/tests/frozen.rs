@@ -1,4 +1,4 @@
-//! A broker that stands still for a moment, as on a host that swaps, in the middle of a put.
+//! A broker that freezes briefly during a put, as on a host that is swapping.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod process;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// More than one ping may take.
+/// How long the broker is frozen: longer than one ping timeout.
 const FROZEN: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,5 @@
-//! HDFS behind the broker: the contract, and Kerberos, for which the broker runs as a process of its own, since the
-//! Kerberos library reads its configuration from the environment.
+//! HDFS through a broker: the contract suite, and Kerberos. For Kerberos the broker runs as a separate process, because
+//! the library reads its configuration from the environment.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod process;
@@ -53,7 +53,7 @@ async fn kerberos_by_keytab() -> Result<()> {
     std::fs::write(&hdfs.block_files(b"rotten")?[0], "ROTTEN")?;
     assert_eq!(read_all(&*store, "intact", 10).await?, "intact");
     assert_eq!(read_all(&*store, "rotten", 10).await.unwrap_err().kind(), ErrorKind::Corrupt);
-    // The NameNode takes the login, and DataNodes, which the cluster protects, close the connection.
+    // Without data transfer protection, the NameNode accepts the login but the DataNodes close the connection.
     let keytab = ("kerberos_keytab", hdfs.fact("keytab"));
     let unprotected = broker.store(location.clone(), &[secure, principal, keytab])?;
     assert!(read_all(&*unprotected, "intact", 10).await.unwrap_err().kind().is_transient());
@@ -88,7 +88,7 @@ async fn configuration_that_was_edited_holds_from_the_next_request_on() -> Resul
     };
     let broker = Broker::start(&[], &format!("conf_dir = \"{}\"", dir.path().display()))?;
     let store = broker.store("hdfs:///r".to_owned(), &[])?;
-    // Nobody listens at either; what counts is who is asked.
+    // Both ports are closed; the test only checks which one is contacted.
     for port in [1, 2] {
         point_to(port)?;
         let error = store.stat("a").await.unwrap_err();

@@ -1,5 +1,5 @@
-//! A real broker process under 200 streams at once stays within its budget and what a process needs besides, whatever the
-//! storage behind it.
+//! A real broker process with 200 concurrent streams stays within its memory budget plus a fixed overhead, for every
+//! storage type.
 
 use bytes::Bytes;
 use coffer_proto::v1::StorageSpec;
@@ -16,13 +16,13 @@ use tokio::process::{Child, Command};
 
 const STREAMS: usize = 200;
 const BUDGET_MIB: u64 = 64;
-/// Program, threads, buffers of connections and what the allocator keeps.
+/// Allowed overhead: code, threads, connection buffers and memory retained by the allocator.
 const BESIDES_MIB: u64 = 64;
 const OBJECT: usize = 5 << 20;
 const CHUNK: usize = 256 << 10;
 const START_LIMIT: Duration = Duration::from_secs(60);
 
-/// Ports that were free a moment ago.
+/// A loopback address whose port was free a moment ago.
 async fn address() -> Result<String> {
     Ok(tokio::net::TcpListener::bind("127.0.0.1:0").await?.local_addr()?.to_string())
 }
@@ -53,7 +53,6 @@ async fn start(root: &std::path::Path) -> Result<(Child, String)> {
     Ok((broker, grpc))
 }
 
-/// Peak resident memory, MiB.
 fn peak_mib(broker: &Child) -> Result<u64> {
     let pid = broker.id().ok_or_else(|| Error::unavailable("the broker ended"))?;
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -67,7 +66,7 @@ fn body() -> ByteStream {
     stream::iter((0..OBJECT / CHUNK).map(move |_| Ok(chunk.clone()))).boxed()
 }
 
-/// Put and get objects below a location, all at once.
+/// Puts and gets objects concurrently, and checks the broker's peak memory.
 #[allow(clippy::print_stdout, reason = "the figure is for people")]
 async fn stays_within_the_budget(storage: StorageSpec) -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -76,7 +75,7 @@ async fn stays_within_the_budget(storage: StorageSpec) -> Result<()> {
         "" => format!("file://{}/repo", dir.path().display()),
         other => other.to_owned(),
     };
-    // A connection each, the worst case: every one has windows of its own.
+    // One connection per stream is the worst case, because each has its own flow control windows.
     let stores = (0..STREAMS).map(|_| {
         let (location, brokers) = (location.clone(), vec![address.clone()]);
         open(&StorageSpec { location, brokers, ..storage.clone() }, &LocalAccess::default())

@@ -1,5 +1,5 @@
-//! Several brokers for one location: clients of a busy or stopping one go to another, limits change while bytes pass, and
-//! bytes that a wire garbles blame the wire.
+//! Several brokers for one location: fail-over from busy or stopping brokers, limit changes during transfers, and
+//! errors for bytes corrupted in transit.
 
 use bytes::Bytes;
 use coffer_broker::Bound;
@@ -20,7 +20,6 @@ use v1::objects_client::ObjectsClient;
 use v1::write_object::Kind;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// The put counter of the metrics page.
 const PUTS: &str = "coffer_broker_requests_total{operation=\"write\",outcome=\"ok\"}";
 
 struct Running {
@@ -30,7 +29,7 @@ struct Running {
     ended: JoinHandle<Result<()>>,
 }
 
-/// With the smallest budget the share for writes is one stream.
+/// The minimum budget, whose write share fits exactly one stream.
 const SMALLEST_MIB: u64 = 16;
 
 async fn start(root: &Path) -> Result<Running> {
@@ -53,7 +52,6 @@ async fn start_with(root: &Path, memory_budget_mib: u64) -> Result<Running> {
 }
 
 impl Running {
-    /// The value of a line of its metrics page.
     async fn metric(&self, name: &str) -> Result<u64> {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
         let mut connection = tokio::net::TcpStream::connect(&self.http).await?;
@@ -77,7 +75,7 @@ fn remote(spec: &v1::StorageSpec) -> Result<Arc<dyn Store>> {
     open(spec, &LocalAccess::default())
 }
 
-/// A body that stands still after its first chunk until it is told to end, and says when it got there.
+/// A body that pauses after its first chunk, signals that it got there, and waits for a signal to finish.
 fn halting() -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
     let (reached, waits) = oneshot::channel();
     let (go, gone) = oneshot::channel();
@@ -106,7 +104,7 @@ async fn a_broker_without_memory_sends_its_clients_to_another() -> Result<()> {
     within(store.put("a", from_bytes("x"), PutOptions::default())).await?;
     assert_eq!((one.metric(PUTS).await?, two.metric(PUTS).await?), (0, 1));
 
-    // Both are full: the put waits, and goes through when there is memory again.
+    // With both brokers full, the put waits and succeeds once memory is freed.
     let (body, reached, go_two) = halting();
     let holder = remote(&spec(&dir, &[&two]))?;
     let held_two = tokio::spawn(async move { holder.put("held2", body, PutOptions::default()).await });
@@ -146,7 +144,7 @@ async fn a_stopping_broker_finishes_what_runs_and_new_calls_go_elsewhere() -> Re
     let put = tokio::spawn(async move { running.put("a", body, PutOptions::default()).await });
     within(reached).await.unwrap();
     one.shutdown.begin();
-    // The stop reaches the connection sooner or later; from then on nothing new is served there.
+    // The connection learns of the shutdown after a delay; from then on new calls go to the other broker.
     let mut names = 0;
     within(async {
         while two.metric(PUTS).await? == 0 {
@@ -190,7 +188,7 @@ async fn limits_reach_streams_that_run() -> Result<()> {
     client.ping(v1::PingRequest { limits: vec![limit(2, 0)], ..Default::default() }).await.unwrap();
     assert_eq!(within(put).await.unwrap()?.bytes, length);
 
-    // The broker's own limit stops everything likewise.
+    // The broker's overall limit throttles running streams in the same way.
     let own = |version, upload_bytes_per_second| v1::PingRequest {
         own: Some(v1::RateLimit { key: "c".to_owned(), ..limit(version, upload_bytes_per_second) }),
         ..Default::default()
@@ -227,7 +225,7 @@ async fn garbled_bytes_blame_the_way_and_may_be_sent_again() -> Result<()> {
 async fn a_patient_request_ends_in_time_with_what_the_storage_said() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
-    // A listener that takes connections and never answers.
+    // A listener that accepts connections but never responds.
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let endpoint = format!("http://{}", silent.local_addr()?);
     let properties = [
@@ -258,7 +256,7 @@ async fn a_statement_waits_neither_for_the_memory_nor_for_the_rate_that_a_job_ha
     let limit = v1::RateLimit { key: "r".to_owned(), upload_bytes_per_second: 1, ..v1::RateLimit::default() };
     let of_job = v1::StorageSpec { limit: Some(limit), ..spec(&dir, &[&broker]) };
     let (job, statement) = (remote(&of_job)?, remote(&v1::StorageSpec { patience_ms: 30_000, ..of_job })?);
-    // Not paid for within an hour.
+    // At this rate limit, the first put uses up more than an hour's allowance.
     job.put("first", from_bytes(vec![7; 4_096]), PutOptions::default()).await?;
     let (body, reached, _go) = halting();
     let held = tokio::spawn(async move { job.put("held", body, PutOptions::default()).await });

@@ -1,9 +1,9 @@
-//! `cofferctl certs`: a small certificate authority for one cluster, and a certificate for each of its machines.
+//! `cofferctl certs`: a small certificate authority (CA) for one cluster, and a certificate for each of its machines.
 //!
-//! `DIR/ca.pem` and `DIR/ca.key` are made once and used by every later run, so that machines can be added; per name there is
-//! `DIR/NAME.pem` and `DIR/NAME.key`. Only `ca.pem` and the two files of a machine go to that machine; `ca.key` stays where
-//! the operator keeps it. Every certificate is for both ends of a connection. A run that stops half-way leaves whole files;
-//! the next one goes on, and replaces no certificate unless told to.
+//! `DIR/ca.pem` and `DIR/ca.key` are created once and reused, so that machines can be added later. Each machine gets
+//! `DIR/NAME.pem` and `DIR/NAME.key`. Copy only those two files and `ca.pem` to the machine; `ca.key` stays with the
+//! operator. Every certificate is valid for both client and server authentication. An interrupted run leaves no partial
+//! files; the next run continues, and replaces certificates only with `--renew`.
 
 use crate::cli::CertsArgs;
 use crate::screen;
@@ -17,13 +17,13 @@ use rcgen::{
 use std::io::Write;
 use std::path::Path;
 
-/// How long an authority is good, days.
+/// Validity of the CA certificate, in days.
 const AUTHORITY_DAYS: i64 = 20 * 365;
-/// Certificates are good from so long ago, days: clocks differ.
+/// Certificates are backdated by this many days to allow for clock skew.
 const SINCE_DAYS: i64 = 1;
 const AUTHORITY: &str = "Coffer cluster authority";
 
-/// Make what is missing.
+/// Create the CA and the certificates that are missing.
 pub(crate) fn run(args: &CertsArgs) -> Result<()> {
     let dir = std::path::absolute(&args.dir).context(|| format!("directory {}", args.dir.display()))?;
     fsx::create_dir(&dir)?;
@@ -43,7 +43,7 @@ pub(crate) fn run(args: &CertsArgs) -> Result<()> {
         let certificate = leaf(&names, args.days)?.signed_by(&pair, &authority);
         let certificate = certificate.map_err(|error| failed("sign a certificate", &error))?;
         if key.exists() {
-            // Of a run that stopped before the certificate.
+            // The key is left over from a run that was interrupted before writing the certificate.
             std::fs::remove_file(&key).context(|| format!("remove {}", key.display()))?;
         }
         write_private(&key, &pair.serialize_pem())?;
@@ -53,7 +53,7 @@ pub(crate) fn run(args: &CertsArgs) -> Result<()> {
     Ok(())
 }
 
-/// `NAME` or `NAME=ALIAS,ALIAS`: the name of the files, and all names and addresses the machine is reached under.
+/// Parse `NAME` or `NAME=ALIAS,ALIAS` into the file name stem and all of the machine's names and addresses.
 fn names(host: &str) -> Result<(String, Vec<String>)> {
     let (name, aliases) = host.split_once('=').unwrap_or((host, ""));
     let good = |name: &str| {
@@ -73,7 +73,7 @@ fn failed(what: &str, error: &rcgen::Error) -> Error {
     Error::invalid(format!("{what}: {error}"))
 }
 
-/// The authority of the directory, made when there is none.
+/// Load the directory's CA, creating it if needed.
 fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>> {
     let [pem, key] = ["ca.pem", "ca.key"].map(|name| dir.join(name));
     if pem.exists() {
@@ -82,7 +82,7 @@ fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>> {
         return Ok(Issuer::new(authority_params()?, pair));
     }
     let pair = match std::fs::read_to_string(&key) {
-        // Of a run that stopped before the certificate.
+        // Reuse the key of a run that was interrupted before writing the certificate.
         Ok(text) => KeyPair::from_pem(&text).map_err(|error| failed(&key.display().to_string(), &error))?,
         Err(_) => {
             let pair = KeyPair::generate().map_err(|error| failed("make a key", &error))?;

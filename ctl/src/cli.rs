@@ -1,4 +1,4 @@
-//! The command line: every command, every option, every default.
+//! The command-line definition: all commands, options and defaults.
 
 mod examples;
 mod import;
@@ -25,7 +25,6 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Back up a database and wait for the job.
@@ -34,7 +33,7 @@ pub(crate) enum Command {
     Restore(RestoreJobArgs),
     /// Have a cluster check a repository or one snapshot, and wait for the result.
     Verify(VerifyJobArgs),
-    /// A local cluster: frontend, backends and brokers on this machine's loopback.
+    /// Manage a local cluster: frontends, backends and brokers on this machine's loopback address.
     #[command(subcommand, after_help = examples::CLUSTER)]
     Cluster(ClusterCommand),
     /// Load TPC-H data, take a full and an incremental backup, drop the data, restore it, and compare every column.
@@ -46,7 +45,7 @@ pub(crate) enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Check a deployment: ports, clocks, disks, limits, versions, brokers, replicas; say what to do.
+    /// Check a deployment (ports, clocks, disks, limits, versions, brokers, replicas) and suggest fixes.
     Doctor(DoctorArgs),
     /// Move a database to another cluster through a repository, or keep a standby of it there.
     Migrate(MigrateArgs),
@@ -60,9 +59,9 @@ pub(crate) enum Command {
     /// Create a cluster secret or metadata key, or print the metrics token.
     #[command(subcommand, after_help = examples::SECRET)]
     Secret(SecretCommand),
-    /// Make a certificate authority for a cluster, and certificates for its machines.
+    /// Create a certificate authority for a cluster, and certificates for its machines.
     Certs(CertsArgs),
-    /// Leave the caller's session and become the program (used by `cluster` for background processes).
+    /// Start a new session and exec the program (used by `cluster` for background processes).
     #[command(name = "__run", hide = true)]
     Run {
         /// The program and its arguments.
@@ -71,31 +70,29 @@ pub(crate) enum Command {
     },
 }
 
-/// What to do with secrets.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {
-    /// Make a secret in a new file, for the option cluster_secret_file of every process.
+    /// Write a new secret to a file, for the cluster_secret_file option of every process.
     New {
-        /// The file; it must not exist.
+        /// The file to create; it must not exist.
         #[arg(long)]
         to: PathBuf,
     },
     /// Print the token that grants access to /metrics of every process: `Authorization: Bearer TOKEN`.
     MetricsToken {
-        /// The file with the secret of the cluster.
+        /// The cluster secret file.
         #[arg(long)]
         of: PathBuf,
     },
 }
 
-/// `certs`.
 #[derive(Debug, Args)]
 #[command(after_help = examples::CERTS)]
 pub(crate) struct CertsArgs {
     /// Directory for ca.pem, ca.key, and each machine's NAME.pem and NAME.key. An existing CA is reused.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// A machine, NAME or NAME=ALIAS,ALIAS: every name and address under which others reach it. May be repeated.
+    /// A machine as NAME or NAME=ALIAS,ALIAS, listing all its host names and addresses. May be repeated.
     #[arg(long = "host", required = true)]
     pub(crate) hosts: Vec<String>,
     /// Validity of the machine certificates, in days.
@@ -106,7 +103,6 @@ pub(crate) struct CertsArgs {
     pub(crate) renew: bool,
 }
 
-/// What to do with a local cluster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Create a cluster in a directory and start it; returns when every process is alive.
@@ -121,13 +117,13 @@ pub(crate) enum ClusterCommand {
     Down(DownArgs),
 }
 
-/// `cluster up`.
+/// Options of `cluster up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
     /// The cluster's directory: configuration, data, logs, local repositories.
     #[arg(long)]
     pub dir: PathBuf,
-    /// Number of frontends; three survive the loss of one, five that of two.
+    /// Number of frontends; three tolerate one failure, five tolerate two.
     #[arg(long, default_value_t = 1)]
     pub frontends: u16,
     /// Number of backends.
@@ -136,41 +132,38 @@ pub struct UpArgs {
     /// Number of brokers; they form one group named `local_broker`.
     #[arg(long, default_value_t = 1)]
     pub brokers: u16,
-    /// First of a run of consecutive ports. Without it: 9030, 8030, 9010 for the frontend, 9050+n and 8040+n for
-    /// backend n, 8000+2n and 8001+2n for broker n.
+    /// First port of a consecutive range. Default: 9030, 8030, 9010 for the frontend, 9050+n and 8040+n for backend n,
+    /// 8000+2n and 8001+2n for broker n.
     #[arg(long)]
     pub port_base: Option<u16>,
     /// A directory that may hold local repositories, in addition to DIR/repos. May be repeated.
     #[arg(long = "repos")]
     pub repos: Vec<PathBuf>,
-    /// Seconds to wait until everything is alive.
+    /// Seconds to wait until every process is alive.
     #[arg(long, default_value_t = 60)]
     pub timeout: u64,
 }
 
-/// `cluster status`.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {
     /// The cluster's directory.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// A table for people, or JSON for programs.
+    /// Output format: a human-readable table or JSON.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }
 
-/// `cluster start`.
 #[derive(Debug, Args)]
 pub(crate) struct StartArgs {
     /// The cluster's directory.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Seconds to wait until everything is alive.
+    /// Seconds to wait until every process is alive.
     #[arg(long, default_value_t = 60)]
     pub(crate) timeout: u64,
 }
 
-/// `cluster stop`.
 #[derive(Debug, Args)]
 pub(crate) struct StopArgs {
     /// The cluster's directory.
@@ -181,7 +174,6 @@ pub(crate) struct StopArgs {
     pub(crate) timeout: u64,
 }
 
-/// `cluster down`.
 #[derive(Debug, Args)]
 pub(crate) struct DownArgs {
     /// The cluster's directory.
@@ -195,11 +187,10 @@ pub(crate) struct DownArgs {
     pub(crate) timeout: u64,
 }
 
-/// `tour`.
 #[derive(Debug, Args)]
 #[command(after_help = examples::TOUR)]
 pub(crate) struct TourArgs {
-    /// Directory of a local cluster (gives addresses and a place for the repository).
+    /// Directory of a local cluster, which supplies the addresses and the repository location.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
     /// MySQL address of a frontend, host:port.
@@ -211,7 +202,7 @@ pub(crate) struct TourArgs {
     /// User with ADMIN privilege.
     #[arg(long, default_value = "root")]
     pub(crate) user: String,
-    /// Its password.
+    /// The user's password.
     #[arg(long, env = "COFFER_PASSWORD", hide_env_values = true, default_value = "")]
     pub(crate) password: String,
     /// TPC-H scale factor; 1 is about 1 GB of text.
@@ -223,7 +214,7 @@ pub(crate) struct TourArgs {
     /// Database for the tables; its tables `lineitem` and `orders` are replaced.
     #[arg(long, default_value = "tour")]
     pub(crate) database: String,
-    /// Broker group that the repository is reached through.
+    /// Broker group through which the repository is accessed.
     #[arg(long, default_value = "local_broker")]
     pub(crate) broker: String,
     /// The repository's location, such as s3://bucket/prefix. With --dir: a directory below DIR/repos.
@@ -240,12 +231,12 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Shape of an answer.
+/// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// Text for people.
+    /// Human-readable text.
     Text,
-    /// JSON for programs.
+    /// Machine-readable JSON.
     Json,
 }
 

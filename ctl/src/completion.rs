@@ -1,4 +1,4 @@
-//! Completions of shells, made from the command line itself.
+//! Shell completions, generated from the command-line definition.
 
 use crate::cli::Cli;
 use clap::CommandFactory;

@@ -1,4 +1,4 @@
-//! The one HTTP question every process answers: is it well?
+//! HTTP health checks, which every Coffer process serves.
 
 use coffer_proto::authority::Authority;
 use coffer_proto::tls::TlsConfig;
@@ -8,9 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Longest time a healthy process takes to say so.
 const HEALTH_LIMIT: Duration = Duration::from_secs(2);
-/// Longest answer about health, bytes.
 const MAX_ANSWER_BYTES: u64 = 16 << 10;
 
 /// A client for `/api/health` and `/api/ready`.
@@ -22,7 +20,7 @@ pub fn probe() -> Result<reqwest::Client> {
         .map_err(|error| Error::bug(format!("build the HTTP client: {error}")))
 }
 
-/// Whether the process at `address` (`host:port`) says that it is ready, over TLS where its configuration file asks for it.
+/// Whether the process at `address` (`host:port`) reports ready. Uses TLS if its configuration file enables HTTPS.
 pub(crate) async fn is_healthy(client: &reqwest::Client, address: &str, config: &Path) -> bool {
     if let Some(tls) = tls_of(config).filter(|tls| tls.https) {
         let secure = tokio::time::timeout(HEALTH_LIMIT, secure(&tls, address)).await;
@@ -32,13 +30,13 @@ pub(crate) async fn is_healthy(client: &reqwest::Client, address: &str, config: 
     asked.is_ok_and(|reply| reply.status().is_success())
 }
 
-/// Whose certificate a frontend shows to MySQL clients, where its configuration file lets no others in.
+/// The CA file to trust for MySQL connections, if the frontend's configuration requires TLS.
 pub(crate) fn mysql_authority(config: &Path) -> Option<PathBuf> {
     let tls = tls_of(config).filter(|tls| tls.mysql_required)?;
     Some(authority(&tls).clone())
 }
 
-/// One without an authority is its own.
+/// The CA file, or the certificate itself if no CA is configured.
 fn authority(tls: &TlsConfig) -> &PathBuf {
     if tls.between_processes() { &tls.ca_file } else { &tls.cert_file }
 }
@@ -48,7 +46,7 @@ fn tls_of(config: &Path) -> Option<TlsConfig> {
     table.get("tls")?.clone().try_into().ok()
 }
 
-/// What a process with this configuration answers.
+/// The raw response to `/api/ready` over TLS.
 async fn secure(tls: &TlsConfig, address: &str) -> Option<Vec<u8>> {
     let trusted = Authority::read(authority(tls)).ok()?;
     let (host, _) = address.rsplit_once(':')?;
@@ -56,13 +54,13 @@ async fn secure(tls: &TlsConfig, address: &str) -> Option<Vec<u8>> {
     ask(stream, address, "/api/ready").await
 }
 
-/// The answer to a GET over an open connection, its beginning when it is long; `None` when there is none in time.
+/// Sends a GET on an open connection. Returns the raw response, truncated if long, or `None` on a timeout.
 pub(crate) async fn ask<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, host: &str, path: &str) -> Option<Vec<u8>> {
     let question = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
     let answered = async {
         stream.write_all(question.as_bytes()).await.ok()?;
         let mut answer = Vec::new();
-        // One that ends TLS without saying so has answered all the same.
+        // Ignore errors: the response is still valid if the peer closes TLS without close_notify.
         let _ = stream.take(MAX_ANSWER_BYTES).read_to_end(&mut answer).await;
         (!answer.is_empty()).then_some(answer)
     };

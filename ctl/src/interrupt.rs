@@ -1,10 +1,10 @@
-//! Being asked to stop: Ctrl-C, or the signal that ends a process. Whoever waits here cleans up behind itself.
+//! Handles Ctrl-C and SIGTERM as cancellation errors, so that callers can clean up.
 
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Do `work`, unless somebody asks to stop before it is done; then it is dropped where it is.
+/// Run `work`. On SIGINT or SIGTERM, drop it and return a cancellation error.
 pub async fn unless<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let mut terminated = signal(SignalKind::terminate()).context(|| "listen for signals")?;
     let mut interrupted = signal(SignalKind::interrupt()).context(|| "listen for signals")?;

@@ -9,7 +9,7 @@ use coffer_stdx::{Error, Result};
 use serde_json::Value;
 use std::process::ExitCode;
 
-/// The same as that of `repository verify`.
+/// Exit code for a damaged repository, as in `repository verify`.
 const DAMAGED: u8 = 4;
 
 /// Passes on a command's outcome. With `--output json`, an error is printed in place of the job's row.
@@ -63,7 +63,7 @@ fn restore_statement(args: &RestoreJobArgs) -> String {
     let databases = renamed(&args.database, args.into.as_deref());
     let head = match (&args.label, &args.as_of) {
         (Some(label), _) => {
-            // Only with AS does the cluster check that the snapshot is of the first database.
+            // Always use AS: only then does the cluster check that the snapshot belongs to the source database.
             let databases = renamed(&args.database, Some(args.into.as_ref().unwrap_or(&args.database)));
             format!("RESTORE SNAPSHOT {} FROM {repository} DATABASE {databases}", name(label))
         }
@@ -84,7 +84,7 @@ pub(crate) async fn verify(args: &VerifyJobArgs) -> Result<ExitCode> {
     let mode = (args.mode == VerifyMode::Quick).then_some(("mode", "quick"));
     let mut session = connect(&args.job);
     let reply = submit(&mut session, &format!("VERIFY {subject}{}", properties(&args.job, mode))).await?;
-    // Several verifications may run at once, so only the id tells this one.
+    // Several verifications may run at once, so identify this one by its job id.
     let id = reply.split(|letter: char| !letter.is_ascii_digit()).find(|digits| !digits.is_empty());
     let id = id.ok_or_else(|| Error::unavailable("the reply to VERIFY names no job; follow it with SHOW VERIFY"))?;
     let row = job::follow_aloud(&mut session, &format!("SHOW VERIFY WHERE JobId = {id}"), "verify").await?.row;

@@ -88,7 +88,7 @@ async fn run(command: cli::Command) -> Result<ExitCode> {
         cli::Command::Import(args) => return import::run(&args).await,
         cli::Command::Repository(command) => return Ok(repository::run(&command).await),
         cli::Command::Completion(args) => match find_program(BENCH_PROGRAM) {
-            // Only that program knows the options of the benchmarks.
+            // Only coffer-bench knows the benchmarks' options.
             Ok(bench) => exec(Command::new(bench).args(["__completion", &args.shell.to_string()]))?,
             Err(_) => screen::line(&completion::script(args.shell, None)),
         },

@@ -1,45 +1,45 @@
-//! What people see: lines on standard output, complaints on standard error, rows one column per line.
+//! Terminal output: results on standard output, diagnostics on standard error, and text tables.
 //!
-//! A closed pipe is not an error here: who stopped reading does not want the rest.
+//! Write errors are ignored, because a closed pipe means that the reader wants no more output.
 
 use coffer_stdx::Error;
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Whether a program reads standard output, which is for the answer alone then.
+/// Whether standard output is reserved for the machine-readable result.
 static FOR_A_PROGRAM: AtomicBool = AtomicBool::new(false);
 
-/// From now on lines go to standard error.
+/// Reserve standard output for the machine-readable result; other lines then go to standard error.
 pub fn speak_to_a_program() {
     FOR_A_PROGRAM.store(true, Ordering::Relaxed);
 }
 
-/// One line on standard output, unless a program reads that.
+/// Print a line to standard output, or to standard error if standard output is reserved.
 pub fn line(text: &str) {
     if FOR_A_PROGRAM.load(Ordering::Relaxed) { complain(text) } else { answer(text) }
 }
 
-/// One line on standard output.
+/// Print a line to standard output.
 pub fn answer(text: &str) {
     let _ = writeln!(std::io::stdout().lock(), "{text}");
 }
 
-/// An error as one JSON object on standard output.
+/// Print an error as one JSON object to standard output.
 pub(crate) fn answer_error(error: &Error) {
     answer(&serde_json::json!({"error": {"kind": error.kind().name(), "message": error.message()}}).to_string());
 }
 
-/// One line on standard error.
+/// Print a line to standard error.
 pub fn complain(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{text}");
 }
 
-/// Whether standard output is a terminal whose user did not say that colours are unwanted (`NO_COLOR`).
+/// Whether to use colours: standard output is a terminal and `NO_COLOR` is unset.
 pub(crate) fn colours() -> bool {
     std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none()
 }
 
-/// A word in a colour of ECMA-48, where colours are wanted.
+/// Wrap a word in an ECMA-48 colour code if `wanted`.
 pub(crate) fn coloured(word: &str, colour: &str, wanted: bool) -> String {
     if wanted { format!("\u{1b}[{colour}m{word}\u{1b}[0m") } else { word.to_owned() }
 }

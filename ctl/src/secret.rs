@@ -1,5 +1,5 @@
-//! `cofferctl secret`: the secret that the processes of a cluster share, and what is derived from it. What `new` makes is also
-//! good as a line of `metadata.key`.
+//! `cofferctl secret`: creates the secret that a cluster's processes share, and derives the metrics token from it. The
+//! output of `new` is also valid as a line of `metadata.key`.
 
 use crate::cli::SecretCommand;
 use crate::screen;
@@ -9,10 +9,9 @@ use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Random bytes of a secret.
+/// Number of random bytes in a secret.
 const BYTES: usize = 32;
 
-/// Run one `secret` command.
 pub(crate) fn run(command: &SecretCommand) -> Result<()> {
     match command {
         SecretCommand::New { to } => {
@@ -28,7 +27,7 @@ pub(crate) fn run(command: &SecretCommand) -> Result<()> {
     Ok(())
 }
 
-/// A new secret in a new file for its owner alone.
+/// Write a new secret to a new file that only its owner can read.
 pub(crate) fn make(path: &Path) -> Result<()> {
     let shown = path.display();
     let mut random = [0_u8; BYTES];
@@ -40,7 +39,7 @@ pub(crate) fn make(path: &Path) -> Result<()> {
     written.context(|| format!("write {shown}"))
 }
 
-/// A new file that only its owner may read.
+/// Create a new file that only its owner can read.
 pub(crate) fn private(path: &Path) -> Result<std::fs::File> {
     let shown = path.display();
     std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(|error| {

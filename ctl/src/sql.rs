@@ -1,7 +1,7 @@
-//! A MySQL client that speaks in text: every cell is a string or NULL, addressed by the name of its column.
+//! A text-mode MySQL client: every cell is a string or NULL, addressed by column name.
 //!
-//! One connection, tried before each statement and opened again when it broke, so that a restart of the frontend
-//! between two statements goes unnoticed.
+//! A session has one connection, which is pinged before each statement and reopened if it broke, so a frontend restart
+//! between two statements is transparent.
 
 use coffer_ddl::properties::quoted;
 use coffer_proto::messages::sql_error_reason;
@@ -11,15 +11,15 @@ use mysql_async::{Conn, Opts, OptsBuilder, QueryResult, SslOpts, TextProtocol, V
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Longest time to wait for a TCP connection and the handshake.
+/// Timeout for the TCP connection and the handshake.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// Idle time before TCP keepalive probes, which end the wait for a host that has disappeared.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
-/// How much of a failed statement an error shows, characters.
+/// Maximum number of characters of a failed statement that an error shows.
 const STATEMENT_CHARS: usize = 120;
 
-/// Where a frontend answers, and as whom.
+/// A frontend's address and the credentials for it.
 #[derive(Debug, Clone)]
 pub struct Login {
     /// `host:port` of the MySQL protocol.
@@ -28,12 +28,12 @@ pub struct Login {
     pub user: String,
     /// Password, may be empty.
     pub password: String,
-    /// Certificate of the authority that the frontend has to show one of; without it nothing is encrypted.
+    /// The CA certificate that the frontend's certificate must chain to. Without it, TLS is not used.
     pub ca: Option<PathBuf>,
 }
 
 impl Login {
-    /// The user that every new cluster has.
+    /// Login as root without a password, which works on every new cluster.
     pub fn root(address: &str) -> Login {
         Login { address: address.to_owned(), user: "root".to_owned(), password: String::new(), ca: None }
     }
@@ -70,7 +70,6 @@ pub struct Row {
 }
 
 impl Row {
-    /// A row of these cells.
     #[cfg(test)]
     pub(crate) fn of(cells: &[(&str, &str)]) -> Row {
         Row { cells: cells.iter().map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned()))).collect() }
@@ -117,7 +116,7 @@ fn text_of(value: Value) -> Option<String> {
     }
 }
 
-/// A result that is too large to hold in memory.
+/// A streamed result, for those too large to hold in memory.
 #[derive(Debug)]
 pub(crate) struct RowStream {
     result: QueryResult<'static, 'static, TextProtocol>,
@@ -125,7 +124,7 @@ pub(crate) struct RowStream {
 }
 
 impl RowStream {
-    /// `None` only after the server has ended the result; a broken connection is an error.
+    /// The next row. `None` only after the server has ended the result; a broken connection is an error.
     pub(crate) async fn next(&mut self) -> Result<Option<RawRow>> {
         Ok(self.result.next().await.map_err(|error| failed(&self.statement, &error))?.map(RawRow))
     }
@@ -186,7 +185,7 @@ impl Session {
         }
     }
 
-    /// The same without asking first whether the connection still works.
+    /// Like [`Session::query`], without first pinging the connection.
     pub async fn query_now(&mut self, statement: &str) -> Result<Vec<Row>> {
         if self.conn.is_none() {
             self.conn = Some(self.connect().await?);
@@ -200,12 +199,12 @@ impl Session {
         Ok(rows.into_iter().map(Row::from_wire).collect())
     }
 
-    /// The text of the last reply without rows.
+    /// The info string of the last OK packet.
     pub(crate) fn info(&self) -> String {
         self.conn.as_ref().map(|conn| conn.info().into_owned()).unwrap_or_default()
     }
 
-    /// The connection we have, if the other end still answers on it; else a new one.
+    /// The current connection if it responds to a ping, otherwise a new one.
     async fn usable(&mut self) -> Result<Conn> {
         if let Some(mut conn) = self.conn.take()
             && conn.ping().await.is_ok()
@@ -226,7 +225,7 @@ impl Session {
     }
 }
 
-/// The beginning of a statement, for an error. Properties are left out: they may be secrets.
+/// The start of a statement, for an error message. Properties are omitted, because they may contain secrets.
 fn beginning(statement: &str) -> String {
     let words = statement.split_whitespace().take_while(|word| !word.to_ascii_uppercase().starts_with("PROPERTIES"));
     words.collect::<Vec<_>>().join(" ").chars().take(STATEMENT_CHARS).collect()
@@ -253,7 +252,6 @@ fn failed(statement: &str, error: &mysql_async::Error) -> Error {
 
 /// The MySQL error number for a database that already exists.
 pub const DATABASE_EXISTS: u16 = 1007;
-/// The MySQL error number for a server that requires TLS.
 pub(crate) const TLS_REQUIRED: u16 = 3159;
 
 /// A driver error with its kind, number and reason. The MySQL protocol carries no reason code, and a missing leader has no

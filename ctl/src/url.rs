@@ -1,10 +1,9 @@
-//! `mysql://user:password@host:port`, as it is written on the command line. Pure.
+//! Parses `mysql://user:password@host:port` arguments. Pure.
 
 use crate::sql::Login;
 use coffer_stdx::{Error, Result};
 use std::path::Path;
 
-/// The port when none is written.
 const PORT: u16 = 9030;
 
 /// The login at an address, over TLS if a CA certificate is given.
@@ -12,7 +11,7 @@ pub(crate) fn login(address: &str, password: &str, ca: Option<&Path>) -> Result<
     Ok(Login { ca: ca.map(Path::to_owned), ..parse(address, password)? })
 }
 
-/// Read an address. A password in it wins over `password`. Characters may be written as `%41`.
+/// Parse a URL, decoding percent escapes such as `%41`. A password in the URL overrides `password`.
 fn parse(text: &str, password: &str) -> Result<Login> {
     let wrong = |what: &str| Error::invalid(format!("{what}; write it as mysql://user[:password]@host[:port]"));
     let rest = text.strip_prefix("mysql://").ok_or_else(|| wrong("an address must begin with mysql://"))?;

@@ -1,12 +1,12 @@
-//! The table properties that CREATE TABLE prints in a form of their own.
+//! The table properties that CREATE TABLE prints specially.
 
 use std::collections::BTreeMap;
 
 /// Replicas per tablet.
 pub const REPLICATION_NUM: &str = "replication_num";
-/// The same in the form with tags.
+/// Replicas per tablet, by location tag.
 pub const REPLICATION_ALLOCATION: &str = "replication_allocation";
-/// The table was made with BUCKETS AUTO: its buckets are the default of that time.
+/// Set if the table was created with BUCKETS AUTO; its bucket count is the default at that time.
 pub const AUTO_BUCKET: &str = "_auto_bucket";
 /// Loads create missing partitions. The value is `list`, the unit of `date_trunc`, or the interval of `time_slice`.
 pub const AUTO_PARTITION: &str = "_auto_partition";
@@ -18,9 +18,9 @@ pub const NEXT_ID: &str = "_next_id";
 pub const SEQUENCE_COLUMN: &str = "function_column.sequence_col";
 /// Properties that Coffer sets and statements may not.
 pub const INTERNAL: [&str; 3] = [AUTO_PARTITION, ORDER_BY, NEXT_ID];
-/// The only tag of backends.
+/// The only location tag that backends have.
 pub const DEFAULT_TAG: &str = "tag.location.default";
-/// Starts the keys of index definitions. No property that a statement may set starts with it.
+/// The prefix of property keys that hold index definitions. Statements cannot set properties with it.
 pub const INDEX_PREFIX: &str = "index:";
 
 /// The value of [`REPLICATION_ALLOCATION`] for a number of replicas.
@@ -37,13 +37,13 @@ pub fn allocated_replicas(allocation: &str) -> Option<u32> {
     })
 }
 
-/// The definitions in a table's properties, and its other properties.
+/// Split a table's properties into index definitions and the rest.
 pub fn index_definitions(properties: &BTreeMap<String, String>) -> (Vec<&str>, Vec<(&String, &String)>) {
     let (indexes, others): (Vec<_>, Vec<_>) = properties.iter().partition(|(key, _)| key.starts_with(INDEX_PREFIX));
     (indexes.into_iter().map(|(_, written)| written.as_str()).collect(), others)
 }
 
-/// A text in double quotes, as properties and partition values are written.
+/// Double-quote a string, as used for properties and partition values.
 pub fn quoted(value: &str) -> String {
     format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
 }

@@ -1,4 +1,4 @@
-//! CREATE TABLE.
+//! Prints CREATE TABLE statements.
 
 use crate::properties::{
     AUTO_BUCKET, AUTO_PARTITION, INTERNAL, ORDER_BY, REPLICATION_ALLOCATION, REPLICATION_NUM, SEQUENCE_COLUMN,
@@ -12,15 +12,15 @@ use std::fmt::Write;
 /// The definition of a table, borrowed from the catalog or from a snapshot.
 #[derive(Debug)]
 pub struct Table<'a> {
-    /// Name.
+    /// The table name.
     pub name: &'a str,
     /// Columns and key model.
     pub schema: &'a Schema,
-    /// COMMENT.
+    /// The table's COMMENT.
     pub comment: &'a str,
     /// RANGE or LIST columns; empty when unpartitioned.
     pub partition_columns: &'a [String],
-    /// LIST instead of RANGE.
+    /// Whether the table has LIST instead of RANGE partitions.
     pub list: bool,
     /// The name and range of each partition; empty when unpartitioned.
     pub partitions: Vec<(&'a str, &'a KeyRange)>,
@@ -32,7 +32,7 @@ pub struct Table<'a> {
     pub properties: &'a BTreeMap<String, String>,
 }
 
-/// A statement that makes the same table again.
+/// The statement that recreates the table.
 pub fn create_table(table: &Table<'_>) -> String {
     let mut out = format!("CREATE TABLE {} (\n", quote_identifier(table.name));
     let (indexes, properties) = index_definitions(table.properties);
@@ -69,7 +69,7 @@ pub fn create_table(table: &Table<'_>) -> String {
 ORDER BY ({columns})"
         );
     }
-    // Replicas stand first, in the form with tags. Location tags show for as long as they add up to the replica count.
+    // Print `replication_allocation` first. Stored location tags are kept only while they add up to the replica count.
     let replicas = table.properties.get(REPLICATION_NUM).and_then(|count| count.trim().parse().ok()).map(|replicas| {
         let tagged =
             table.properties.get(REPLICATION_ALLOCATION).filter(|tags| allocated_replicas(tags) == Some(replicas));
@@ -152,8 +152,8 @@ PARTITION BY RANGE({columns})
     }
 }
 
-/// A range from the smallest value on is written as LESS THAN, which reads back with the same lower bound: as ranges do not
-/// overlap, no other one ends below it.
+/// The VALUES clause of a partition. A range that starts at the minimum is printed as LESS THAN. That parses back to
+/// the same lower bound, because ranges do not overlap and so no other range ends below it.
 fn values(range: &KeyRange, kinds: &[ColumnType]) -> String {
     if !range.list.is_empty() {
         let value = |(value, kind): (&ListValue, &ColumnType)| match value {
@@ -173,7 +173,7 @@ fn values(range: &KeyRange, kinds: &[ColumnType]) -> String {
     format!("[({}), ({upper}))", bounds(&range.lower, kinds))
 }
 
-/// Values up to the last that is not the smallest: those left out are read back as that.
+/// Print bounds, omitting trailing minimum values, which parse back as the minimum.
 fn bounds(bounds: &[Bound], kinds: &[ColumnType]) -> String {
     let given = bounds.iter().rposition(|bound| *bound != Bound::Min).map_or(0, |last| last + 1);
     let parts: Vec<String> = bounds[..given]

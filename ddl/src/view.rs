@@ -1,9 +1,9 @@
-//! CREATE VIEW.
+//! Prints CREATE VIEW statements.
 
 use coffer_mysql::{quote, quote_identifier};
 use coffer_table::Column;
 
-/// A statement that makes the view again.
+/// The statement that recreates the view.
 pub fn create_view(name: &str, columns: &[Column], comment: &str, query: &str) -> String {
     let columns: Vec<String> = columns
         .iter()

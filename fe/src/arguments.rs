@@ -1,4 +1,5 @@
-//! The command line of `coffer-fe`: serve, or do one of the [`Tool`]s; the options choose the same directory for both.
+//! The command line of `coffer-fe`, which runs the server or one of the [`Tool`]s. Both resolve the metadata directory
+//! from the same options.
 
 use crate::tools::Tool;
 use clap::Parser;
@@ -11,7 +12,7 @@ use std::path::PathBuf;
 #[derive(Debug, Parser)]
 #[command(name = "coffer-fe", version)]
 pub struct Arguments {
-    /// Instead of serving.
+    /// An offline tool to run instead of the server.
     #[command(subcommand)]
     pub tool: Option<Tool>,
     /// Configuration file (TOML); without it every option has its default.
@@ -23,7 +24,7 @@ pub struct Arguments {
     /// Overrides the option helper: gRPC address of a frontend of the cluster to join, for the first start.
     #[arg(long)]
     helper: Option<String>,
-    /// Overrides the option host: the name under which others reach this machine.
+    /// Overrides the option host: the name at which other nodes reach this machine.
     #[arg(long, global = true)]
     host: Option<String>,
     /// Overrides the option mysql_listen: address:port.
@@ -38,7 +39,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    /// The configuration file with the options put in, checked.
+    /// Loads the configuration file, applies the command-line overrides and validates the result.
     pub fn config(self) -> Result<Config> {
         let mut config = self.config.map_or_else(|| Ok(Config::default()), |path| Config::load(&path))?;
         config.meta_dir = self.meta_dir.unwrap_or(config.meta_dir);

@@ -1,10 +1,12 @@
-//! Who did what: one JSON object per line and statement, in files of their own.
+//! The audit log: one JSON line per statement, in dedicated files.
 //!
-//! `audit.log` is the current file; at its size limit it becomes `audit.log.1`, that one `.2`, and so on to the last, which
-//! goes. Lines are written by a thread of their own, so that a slow disk does not slow statements; when more wait than the
-//! queue holds, further ones are dropped and counted (`coffer_fe_audit_dropped_total`). Lines are handed to the operating
-//! system at once and not synced: a crash of the machine may lose the last ones, a crash of this process those in the queue.
-//! Statements are masked here. Anybody can fail to log in, so those lines are rationed: a stranger must not push the others out.
+//! At its size limit `audit.log` is rotated to `audit.log.1`, that file to `.2`, and so on; the oldest is deleted. A
+//! dedicated thread writes the lines, so a slow disk does not slow statements. When its queue is full, lines are
+//! dropped and counted (`coffer_fe_audit_dropped_total`). Lines are flushed immediately but not synced: a machine crash
+//! may lose the last ones, and a process crash loses the queued ones.
+//!
+//! Secrets in statements are masked here. Failed logins are rate-limited, so that an unauthenticated client cannot push
+//! out other lines.
 
 use crate::metrics::Metrics;
 use coffer_fe_meta::error::{Context, Error, Result};
@@ -19,22 +21,19 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Bytes of one file.
 const FILE_BYTES: u64 = 64 << 20;
-/// Files before the current one.
 const OLD_FILES: usize = 9;
-/// Lines that wait for the disk.
 const QUEUE_LINES: usize = 4_096;
-/// Bytes of a statement that are kept.
+/// Maximum bytes logged of a statement.
 const STATEMENT_BYTES: usize = 4_096;
-/// Bytes of the name of a user or a database that are kept.
+/// Maximum bytes logged of a user or database name.
 const NAME_BYTES: usize = 256;
-/// Lines of failed logins in a minute; further ones are dropped and counted.
+/// Maximum failed logins logged per minute. Further ones are dropped and counted.
 const LOGINS_PER_MINUTE: u32 = 120;
-/// How often a failing disk is complained of.
+/// Minimum interval between warnings about write failures.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
 
-/// One thing that somebody did.
+/// One audited action.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Record<'a> {
     /// `statement`, `login` or `load`.
@@ -43,21 +42,21 @@ pub struct Record<'a> {
     pub user: &'a str,
     /// The address of the client.
     pub host: &'a str,
-    /// The number of the connection; 0 for HTTP.
+    /// The connection id; 0 for HTTP.
     pub connection: u32,
     /// The current database.
     pub database: Option<&'a str>,
-    /// The statement as it came; masked here.
+    /// The statement as received. The audit log masks its secrets.
     pub statement: &'a str,
-    /// From its arrival to its end.
+    /// Time from the statement's arrival to its completion.
     pub took: Duration,
-    /// Why it failed.
+    /// The error, if the action failed.
     pub error: Option<&'a Error>,
     /// Rows sent or written.
     pub rows: u64,
 }
 
-/// Where records go; cloned freely.
+/// A handle to the audit log. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Audit {
     lines: Option<SyncSender<String>>,
@@ -65,7 +64,7 @@ pub struct Audit {
     logins: Arc<Mutex<Ration>>,
 }
 
-/// How many failed logins a minute has had.
+/// Counts the failed logins of the current minute.
 #[derive(Debug, Default)]
 struct Ration {
     minute: u64,
@@ -82,12 +81,12 @@ impl Ration {
 }
 
 impl Audit {
-    /// Nowhere.
+    /// An audit log that discards every record.
     pub fn off() -> Audit {
         Audit { lines: None, metrics: None, logins: Arc::default() }
     }
 
-    /// Into files of a directory. The writer ends when the last clone is dropped.
+    /// Starts writing to files in `dir`. The writer thread ends when the last clone is dropped.
     pub fn start(dir: &Path, metrics: Metrics) -> Result<Audit> {
         let files = Files::open(dir, FILE_BYTES)?;
         let (sender, receiver) = sync_channel(QUEUE_LINES);
@@ -98,7 +97,7 @@ impl Audit {
         Ok(Audit { lines: Some(sender), metrics: Some(metrics), logins: Arc::default() })
     }
 
-    /// Note something.
+    /// Queues a record, or drops and counts it if it exceeds the queue or the login rate limit.
     pub fn write(&self, record: &Record<'_>) {
         let Some(lines) = &self.lines else { return };
         let now_ms = now_ms();
@@ -139,7 +138,6 @@ fn name(name: &str) -> &str {
     &name[..name.floor_char_boundary(NAME_BYTES)]
 }
 
-/// The current file and those before it.
 struct Files {
     dir: PathBuf,
     file: BufWriter<File>,
@@ -160,7 +158,7 @@ impl Files {
     fn put(&mut self, line: &str) -> Result<()> {
         let is_full = self.bytes > 0 && self.bytes + line.len() as u64 >= self.limit;
         let rotated = if is_full { self.rotate() } else { Ok(()) };
-        // Without a new file the old one grows: better than a line that is lost.
+        // If rotation failed, keep appending to the old file rather than lose the line.
         self.bytes += line.len() as u64 + 1;
         writeln!(self.file, "{line}").context(|| "write the audit log")?;
         rotated
@@ -172,7 +170,8 @@ impl Files {
             0 => self.dir.join("audit.log"),
             n => self.dir.join(format!("audit.log.{n}")),
         };
-        // When it is gone, it was renamed before and no new one could be made: the others keep their places.
+        // If `audit.log` is missing, an earlier rotation renamed it but failed to create a new one. Do not shift the
+        // others again.
         let is_there = path(0).try_exists().context(|| format!("look at {}", path(0).display()))?;
         for n in (0..OLD_FILES).rev().filter(|_| is_there) {
             match std::fs::rename(path(n), path(n + 1)) {
@@ -266,7 +265,7 @@ mod tests {
         let mut files = Files::open(dir.path(), 10).unwrap();
         files.put("a long first line").unwrap();
         files.flush().unwrap();
-        // As a rotation leaves it whose last step fails.
+        // Simulate a rotation whose last step failed.
         std::fs::rename(path("audit.log"), path("audit.log.1")).unwrap();
         files.put("next").unwrap();
         files.flush().unwrap();
@@ -281,7 +280,7 @@ mod tests {
         let path = |name: &str| dir.path().join(name);
         let mut files = Files::open(dir.path(), 10).unwrap();
         files.put("a long first line").unwrap();
-        // What is no directory takes no file.
+        // Point the directory at a regular file, so that no log file can be created.
         files.dir = path("file");
         std::fs::write(&files.dir, "").unwrap();
         for line in ["second", "third"] {
@@ -315,7 +314,7 @@ mod tests {
         (0..1_000).for_each(|_| audit.write(&Record { kind: "login", user: &user, ..Record::default() }));
         audit.write(&Record { kind: "statement", statement: "SELECT 1", ..Record::default() });
         let lines: Vec<String> = lines.try_iter().collect();
-        // A minute may have ended meanwhile.
+        // Allow for two windows, since the minute may roll over during the test.
         assert!(lines.len() <= 2 * LOGINS_PER_MINUTE as usize + 1 && lines.iter().all(|line| line.len() < 500));
         assert!(lines.last().unwrap().contains("SELECT 1"));
         let mut used_up = Ration { minute: 0, taken: LOGINS_PER_MINUTE };

@@ -10,7 +10,7 @@ use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a login waits for the newest accounts. Without a leader the known ones apply, as over MySQL.
+/// How long a login waits for current metadata. Without a leader it uses the local accounts, as MySQL logins do.
 const LOGIN_WAIT: Duration = Duration::from_secs(3);
 
 struct Frontend {
@@ -18,7 +18,6 @@ struct Frontend {
     metrics: Metrics,
 }
 
-/// The console's routes.
 pub(crate) fn routes(context: Context, metrics: Metrics) -> axum::Router {
     let options = Options { port: context.config.http_listen.port(), https: context.config.tls.https };
     coffer_fe_console::router(Arc::new(Frontend { context, metrics }), options)

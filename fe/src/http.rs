@@ -1,5 +1,5 @@
-//! The HTTP service: `/api/health` and `/api/ready` for load balancers and people, `/metrics` for Prometheus, the stream load
-//! redirect and the web console. All but the first two ask for a user of the cluster.
+//! The HTTP service: `/api/health` and `/api/ready` for load balancers and operators, `/metrics` for Prometheus, the
+//! stream load redirect and the web console. All but the first two require a login.
 
 use crate::exec::Context;
 use crate::load;
@@ -36,7 +36,7 @@ pub fn router(context: Context, metrics: Metrics) -> Router {
     guarded.merge(open).with_state(pages).merge(loads).merge(console)
 }
 
-/// That the process lives: without a leader, too, because a restart brings none.
+/// Liveness check. Succeeds even without a leader, because a restart would not help.
 async fn health(State(pages): State<Arc<Pages>>) -> Response {
     let meta = &pages.context.meta;
     let status = if has_leader(&pages) { "ok" } else { "no leader" };
@@ -44,13 +44,13 @@ async fn health(State(pages): State<Arc<Pages>>) -> Response {
     Json(json!({ "status": status, "leader": leading })).into_response()
 }
 
-/// Whether the cluster and who leads it are known here.
+/// Whether this frontend knows its cluster id and the leader.
 fn has_leader(pages: &Pages) -> bool {
     let meta = &pages.context.meta;
     meta.leader() != Leader::Unknown && meta.view(|state| !state.cluster_id.is_empty())
 }
 
-/// Whether statements would be answered, by this frontend or through it by the leader.
+/// Readiness check: whether statements can be served, locally or through the leader.
 async fn ready(State(pages): State<Arc<Pages>>) -> Response {
     match pages.context.meta.unready() {
         None => Json(json!({ "status": "ready" })).into_response(),
@@ -61,7 +61,7 @@ async fn ready(State(pages): State<Arc<Pages>>) -> Response {
     }
 }
 
-/// Every page but those for load balancers asks for a user of the cluster, or for its metrics token.
+/// Middleware that requires a cluster login or the metrics token. The load balancer endpoints bypass it.
 async fn need_login(
     State(pages): State<Arc<Pages>>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
@@ -90,7 +90,7 @@ async fn metrics_page(State(pages): State<Arc<Pages>>) -> Response {
 
 fn seen(context: &Context) -> Seen {
     let count = |number: usize| number as u64;
-    // Counting takes a while in a large catalog; changes go on meanwhile.
+    // Count on a clone, so that a large catalog does not block changes.
     let state = context.meta.view(coffer_fe_meta::state::State::clone);
     let tables = || state.databases.values().flat_map(|database| database.tables.values());
     let partitions = tables().flat_map(|table| table.partitions.values());

@@ -1,9 +1,9 @@
-//! Logins of every front door: the MySQL protocol and HTTP ask here who somebody is.
+//! Authentication for the MySQL and HTTP listeners.
 //!
-//! Guessing is slow: each failed login of a user from an address makes the next one wait longer before it is answered, and no
-//! more than a few of them may wait; beyond that this user is turned away there for some seconds, whatever the password. A
-//! login with the right password never waits, and other users of the same address (a proxy, a NAT) are not touched. What is
-//! remembered is bounded, in memory only, and forgotten after a while without failures.
+//! Failed logins are throttled per user and address: each failure delays its reply longer, and only a few replies may
+//! be pending. Beyond that, the user is blocked from that address for some seconds, whatever the password. A correct
+//! password is never delayed, and other users behind the same address (a proxy or NAT) are unaffected. The failure
+//! records are bounded, kept only in memory, and expire after a period without failures.
 
 use crate::audit::{Audit, Record};
 use crate::metrics::Metrics;
@@ -21,20 +21,20 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The first failure waits so long; each further one twice as long.
+/// Delay after the first failure. It doubles with each further failure.
 const FIRST_DELAY: Duration = Duration::from_millis(50);
-/// The longest wait; shorter than clients wait for an answer.
+/// Maximum delay, which is below the usual client timeouts.
 const LONGEST_DELAY: Duration = Duration::from_millis(3_200);
-/// Failures are forgotten after so long without another.
+/// Failure records expire after this long without a new failure.
 const FORGET_AFTER: Duration = Duration::from_secs(60);
-/// Failed logins of a user from one address that wait at a time; more are turned away unheard.
+/// Maximum delayed failures per user and address. Further logins are rejected without checking the password.
 const MAX_WAITING: usize = 16;
-/// Users and addresses remembered.
+/// Maximum number of tracked user and address pairs.
 const MAX_DOORS: usize = 16_384;
-/// Characters of a user's name that are remembered; no account has more.
+/// User names are truncated to this many characters. No account name is longer.
 const MAX_USER_CHARS: usize = 65;
 
-/// Checks logins; cloned freely.
+/// Authenticates logins. Cheap to clone.
 #[derive(Clone)]
 pub struct Login {
     meta: Meta,
@@ -44,13 +44,13 @@ pub struct Login {
 }
 
 impl Login {
-    /// Over the accounts of the replicated state.
+    /// Creates an authenticator for the accounts in the replicated state.
     pub fn new(meta: Meta, metrics: Metrics, audit: Audit) -> Login {
         Login { meta, metrics, audit, failures: Arc::default() }
     }
 
-    /// The ticket of the account that matches, and what is kept of its password; error 1129 when the user fails too much from
-    /// there.
+    /// The matching account's identity (`User::ticket`) and password digests. Fails with error 1129 if the user is
+    /// blocked from this host.
     pub fn account(&self, user: &str, host: &str) -> Result<Option<(String, Digests)>> {
         if self.lock().is_blocked(&door(user, host), Instant::now()) {
             self.metrics.login("blocked");
@@ -64,14 +64,14 @@ impl Login {
         Ok(self.meta.view(|state| state.account(&who).map(|(key, account)| (account.ticket(key), account.digests()))))
     }
 
-    /// It was the password of this account.
+    /// Records a successful login as `account`.
     pub fn admitted(&self, user: &str, host: &str, account: String) -> Who {
         self.lock().forget(&door(user, host), Instant::now());
         self.metrics.login("ok");
         Who { user: user.to_owned(), host: host.to_owned(), account: Some(account) }
     }
 
-    /// It was not, or nobody has this name. Returns when the client may be told.
+    /// Records a wrong password or unknown user, and sleeps for the throttling delay.
     pub async fn refused(&self, user: &str, host: &str) {
         self.metrics.login("denied");
         let user = bounded(user);
@@ -81,7 +81,7 @@ impl Login {
         tokio::time::sleep(delay).await;
     }
 
-    /// Check a user and a password that came over HTTP.
+    /// Checks a user name and password received over HTTP.
     pub async fn check(&self, user: &str, password: &str, host: &str) -> Result<Who> {
         if let Some((account, _)) = self.account(user, host)?.filter(|(_, digests)| digests.accept(password)) {
             return Ok(self.admitted(user, host, account));
@@ -95,7 +95,7 @@ impl Login {
     }
 }
 
-/// The address of a peer as accounts name it: no port, IPv4 as such.
+/// A peer's address as accounts match it: without the port, and with IPv4-mapped addresses as plain IPv4.
 pub fn host_of(peer: &str) -> String {
     let ip = peer.parse::<SocketAddr>().map(|address| address.ip()).or_else(|_| peer.parse::<IpAddr>());
     ip.map_or_else(|_| peer.to_owned(), |ip| ip.to_canonical().to_string())
@@ -113,13 +113,13 @@ pub fn basic_credentials(headers: &HeaderMap) -> Option<(String, Secret)> {
     Some((user.to_owned(), Secret::new(password)))
 }
 
-/// Whose failures are counted together: a user, from one [`origin`].
+/// The key under which failures are counted: the user and the [`origin`] of the host.
 fn door(user: &str, host: &str) -> Door {
     let from = host.parse().map_or_else(|_| host.to_owned(), |address| origin(address).to_string());
     (bounded(user).to_owned(), from)
 }
 
-/// What is kept and repeated of a name that a stranger chose.
+/// Truncates an untrusted user name before it is stored or echoed.
 fn bounded(user: &str) -> &str {
     user.char_indices().nth(MAX_USER_CHARS).map_or(user, |(end, _)| &user[..end])
 }
@@ -136,7 +136,7 @@ struct Failures {
 #[derive(Debug)]
 struct Failure {
     count: u32,
-    /// When those that wait are answered. They count until then also when their client is gone.
+    /// When each delayed reply is due. It counts against the limit until then, even if the client disconnects.
     waiting: Vec<Instant>,
     last: Instant,
 }
@@ -147,7 +147,7 @@ impl Failures {
         self.doors.get(door).is_some_and(|failure| waiting(failure) >= MAX_WAITING)
     }
 
-    /// Count a failure; how long it waits.
+    /// Records a failure and returns its delay.
     fn failed(&mut self, door: Door, now: Instant) -> Duration {
         if !self.doors.contains_key(&door) && self.doors.len() >= MAX_DOORS {
             self.make_room(now);
@@ -163,7 +163,7 @@ impl Failures {
         delay
     }
 
-    /// A success; those that still wait stay counted.
+    /// Resets the failure count after a successful login. Delayed replies still count.
     fn forget(&mut self, door: &Door, now: Instant) {
         if let Some(failure) = self.doors.get_mut(door) {
             failure.count = 0;
@@ -173,7 +173,7 @@ impl Failures {
         }
     }
 
-    /// Forget old failures, or else the oldest.
+    /// Evicts the expired records or, if there are none, the oldest.
     fn make_room(&mut self, now: Instant) {
         self.doors.retain(|_, failure| now.saturating_duration_since(failure.last) < FORGET_AFTER);
         if self.doors.len() >= MAX_DOORS

@@ -1,5 +1,5 @@
-//! Starts the frontend. Exit codes: 0 stopped as asked, 1 failed while starting or running, 2 wrong arguments or
-//! configuration.
+//! Starts the frontend. Exit codes: 0 after a requested stop, 1 on a startup or runtime failure, 2 for invalid
+//! arguments or configuration.
 
 use clap::Parser;
 use coffer_fe::arguments::Arguments;
@@ -41,12 +41,12 @@ fn serve(config: Config) -> Result<()> {
         shutdown.on_signals()?;
         Node::bind(config).await?.with_query_workers().serve(shutdown).await
     });
-    // File work that still blocks a thread must not keep the process.
+    // Do not let blocked file I/O keep the process alive.
     runtime.shutdown_background();
     ended
 }
 
-/// 2: the configuration is wrong, starting again changes nothing.
+/// The exit code for an error. 2 means invalid configuration, so a restart will not help.
 fn code_of(error: &Error) -> u8 {
     if error.kind() == ErrorKind::Invalid { 2 } else { 1 }
 }

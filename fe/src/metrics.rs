@@ -1,4 +1,4 @@
-//! Every metric of a frontend.
+//! The frontend's Prometheus metrics.
 
 use coffer_fe_backup::LastJobs;
 use coffer_fe_meta::catalog::verify::RepositoryHealth;
@@ -11,7 +11,7 @@ use prometheus::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The numbers of one frontend; clones share them.
+/// The metrics of one frontend. Clones share them.
 #[derive(Debug, Clone)]
 pub struct Metrics {
     registry: Registry,
@@ -20,7 +20,7 @@ pub struct Metrics {
     statements: IntCounterVec,
     statement_seconds: Histogram,
     logins: IntCounterVec,
-    /// Lines of the audit log that were dropped.
+    /// Number of dropped audit log lines.
     pub audit_dropped: IntCounter,
     applied: IntGauge,
     leading: IntGauge,
@@ -35,18 +35,18 @@ pub struct Metrics {
     damaged_snapshots: IntGaugeVec,
 }
 
-/// What is counted when the page is asked for.
+/// Values sampled at scrape time.
 #[derive(Debug, Clone, Default)]
 pub struct Seen {
     /// Index of the last entry applied.
     pub applied: u64,
-    /// Whether this frontend leads.
+    /// Whether this frontend is the leader.
     pub leading: bool,
-    /// Databases, tables, tablets, running jobs, open transactions.
+    /// Counts of databases, tables, tablets, running jobs and open transactions.
     pub objects: [(&'static str, u64); 5],
-    /// Backends and brokers that are alive.
+    /// Counts of live backends and brokers.
     pub nodes_alive: [(&'static str, u64); 2],
-    /// The metadata log and its snapshots.
+    /// Statistics of the metadata log and its snapshots.
     pub meta: Figures,
     /// How the newest jobs of each database ended.
     pub last_jobs: BTreeMap<String, LastJobs>,
@@ -59,7 +59,7 @@ pub struct Seen {
 }
 
 impl Metrics {
-    /// All zero.
+    /// Creates the metrics, all at zero.
     pub fn new() -> Result<Metrics> {
         Metrics::build().map_err(|error| Error::bug(format!("metrics: {error}")))
     }
@@ -129,18 +129,18 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// A statement was answered.
+    /// Records a completed statement.
     pub fn statement(&self, error: Option<&Error>, took: Duration) {
         self.statements.with_label_values(&[error.map_or("ok", |error| error.kind().name())]).inc();
         self.statement_seconds.observe(took.as_secs_f64());
     }
 
-    /// A login was answered: ok, denied, blocked.
+    /// Records a login with its outcome: ok, denied or blocked.
     pub fn login(&self, outcome: &str) {
         self.logins.with_label_values(&[outcome]).inc();
     }
 
-    /// The text format.
+    /// Renders the metrics in the Prometheus text format.
     pub fn render(&self, seen: &Seen) -> Result<String> {
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         self.applied.set(number(seen.applied));
@@ -189,7 +189,7 @@ impl Metrics {
     }
 
     fn show_last_jobs(&self, last: &BTreeMap<String, LastJobs>, now_ms: u64) {
-        // Databases go and get other names.
+        // Clear the old series, because databases may have been dropped or renamed.
         self.last_backup.reset();
         self.last_backup_age.reset();
         self.last_job_failed.reset();

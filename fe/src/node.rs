@@ -1,9 +1,9 @@
-//! Start everything in order, stop it in reverse.
+//! Starts the frontend's components in order and stops them in reverse.
 //!
-//! Ports first, so that a second process on this machine fails at once and with a clear message; then the metadata, which
-//! of a cluster of one ends with this frontend leading; then what works on it; then the services, by which the other
-//! frontends of a larger cluster reach this one. A stop takes no new statements, lets those at
-//! hand finish for a while, and closes the log last. What was acknowledged is durable whatever happens.
+//! Ports are bound first, so that a second process on this machine fails at once with a clear message. Then the
+//! metadata is opened (a single frontend becomes leader here), then the components that use it, and last the services,
+//! through which other frontends reach this one. Shutdown rejects new statements, gives running ones a grace period and
+//! closes the log last. Acknowledged writes are durable in any case.
 
 use crate::audit::Audit;
 use crate::exec::Context;
@@ -29,12 +29,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 
-/// Run a frontend until `shutdown` begins. Fails when it cannot start: a port is taken, the metadata is in use or damaged.
+/// Runs a frontend until `shutdown`. Fails to start if a port is taken or the metadata is in use or damaged.
 pub async fn run(config: Config, shutdown: Shutdown) -> Result<()> {
     Node::bind(config).await?.serve(shutdown).await
 }
 
-/// A frontend that has its ports but does not serve yet.
+/// A frontend that has bound its ports but is not serving yet.
 #[derive(Debug)]
 pub struct Node {
     config: Config,
@@ -44,14 +44,14 @@ pub struct Node {
     query_workers: bool,
 }
 
-/// What runs beside the services.
+/// The components that the services share.
 struct Parts {
     context: Context,
     metrics: Metrics,
 }
 
 impl Node {
-    /// Take the ports. A configured port of 0 becomes a real one.
+    /// Binds the ports. A configured port of 0 is replaced by the assigned one.
     pub async fn bind(mut config: Config) -> Result<Node> {
         config.check()?;
         Timeouts::check()?;
@@ -74,7 +74,7 @@ impl Node {
         Node { query_workers: true, ..self }
     }
 
-    /// The settings, with real ports.
+    /// The configuration, with the bound ports.
     pub fn config(&self) -> &Config {
         &self.config
     }
@@ -83,7 +83,7 @@ impl Node {
     pub async fn serve(self, shutdown: Shutdown) -> Result<()> {
         let Node { config, mysql, http, grpc, query_workers } = self;
         let config = Arc::new(config);
-        // Joining may take a while, and ends when nobody needs it any more.
+        // Joining a cluster may take a while, so let shutdown cancel it.
         let meta = match shutdown.token().run_until_cancelled(Meta::take_part(opening(&config))).await {
             Some(meta) => meta?,
             None => return Ok(()),
@@ -144,7 +144,7 @@ fn start(meta: Meta, config: Arc<Config>, query_workers: bool, shutdown: &Shutdo
     Ok(Parts { context, metrics })
 }
 
-/// Everything that listens, until the stop, or until one of them or the log fails.
+/// Runs all listeners until shutdown, or until a listener or the Raft log fails.
 async fn services(
     parts: Parts,
     (mysql, http_listener, grpc): (TcpListener, TcpListener, TcpListener),
@@ -182,8 +182,8 @@ async fn services(
     }
 }
 
-/// Tell systemd when statements that need the leader are answered. The first of several frontends to start cannot wait for
-/// that: the others may be started after it.
+/// Notifies systemd once statements that need the leader can be served, or after a timeout: the first frontend of a
+/// cluster may start long before the others.
 async fn tell_ready(meta: Meta, shutdown: Shutdown) {
     let answered = async {
         while meta.unready().is_some() {

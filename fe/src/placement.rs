@@ -11,12 +11,11 @@ use coffer_fe_schema::colocate;
 use coffer_fe_schema::placement::{Places, too_few};
 use coffer_table::KeyRange;
 
-/// The backends that are alive and stay, with the replicas the catalog gives them.
+/// The live backends that are not being decommissioned, with their replica counts.
 pub(crate) fn living(backends: &Backends, state: &State) -> Places {
     Places::living(state, |backend| backends.disk_space(backend))
 }
 
-/// Refuse a partition with no bucket, or with too many.
 pub(crate) fn check_buckets(buckets: u32) -> Result<()> {
     if buckets == 0 || buckets > limits::MAX_BUCKETS {
         return Err(Error::invalid(format!("the number of buckets is 1 to {}, not {buckets}", limits::MAX_BUCKETS)));
@@ -24,7 +23,7 @@ pub(crate) fn check_buckets(buckets: u32) -> Result<()> {
     Ok(())
 }
 
-/// New partitions with places for their tablets: as the group lies, in a colocated table.
+/// Assigns backends to the tablets of new partitions. A colocated table follows its group's placement.
 pub(crate) fn place(
     database: &Database,
     table: &Table,
@@ -57,7 +56,7 @@ pub(crate) fn place(
             None => places.place(buckets, replicas)?,
         };
         let replicas = if group.is_some() { table.new_replicas().unwrap_or(replicas) } else { replicas };
-        // The first partitions of a group lie together too.
+        // In a new group, the first partition's placement applies to the others.
         if colocated.is_some() && group.is_none() {
             group = Some(placement.clone());
         }

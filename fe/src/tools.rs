@@ -1,5 +1,5 @@
-//! What `coffer-fe` does besides serving: the first day of a cluster, and means for bad ones. All work on the metadata directory
-//! of a frontend that does not run, and say what they did.
+//! Offline subcommands of `coffer-fe` for bootstrap and disaster recovery. They work on the metadata directory of a
+//! stopped frontend and print what they did.
 
 use clap::Subcommand;
 use coffer_fe_cluster::config::Config;
@@ -15,10 +15,10 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Fields of users and frontends that are not shown, besides those whose name says that they are secret.
+/// Fields to mask in addition to those whose names mark them as secret.
 const HIDDEN: [&str; 2] = ["sha1", "sha256"];
 
-/// One of them.
+/// An offline subcommand.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Tool {
     /// Create a new cluster in an empty metadata directory. Other frontends join it with the option helper.
@@ -47,7 +47,7 @@ pub enum Tool {
     },
 }
 
-/// Do it; what is to be printed goes to `out`.
+/// Runs `tool` and writes its output to `out`.
 pub fn run(tool: &Tool, config: &Config, out: impl Write) -> Result<()> {
     let mut out = BufWriter::new(out);
     let dir = &config.meta_dir;
@@ -72,7 +72,7 @@ pub fn run(tool: &Tool, config: &Config, out: impl Write) -> Result<()> {
     Ok(out.flush()?)
 }
 
-/// Not where the configuration says that there is a cluster, and not as another user than the one who will read it.
+/// Creates a new cluster. Refuses if a helper is configured, or if another OS user owns the directory.
 fn init(config: &Config, out: &mut impl Write) -> Result<()> {
     if !config.helper.is_empty() {
         return Err(Error::invalid(format!(
@@ -119,7 +119,7 @@ fn recover(config: &Config, confirmed: bool, out: &mut impl Write) -> Result<()>
     describe_epoch(Offline::open(&config.meta_dir)?.state(), out)
 }
 
-/// What the new recovery epoch has stopped, and what the operator does next.
+/// Prints the jobs that the new recovery epoch stopped, and the operator's next steps.
 fn describe_epoch(state: &State, out: &mut impl Write) -> Result<()> {
     writeln!(
         out,
@@ -150,7 +150,7 @@ fn describe_epoch(state: &State, out: &mut impl Write) -> Result<()> {
     Ok(())
 }
 
-/// One JSON object; a table, load or job at a time is in memory beside the state.
+/// Writes the state as one JSON object, serializing one table, load or job at a time to bound memory.
 fn dump(offline: &Offline, out: &mut impl Write) -> Result<()> {
     use coffer_fe_meta::catalog::map::Map;
     let state = offline.state();
@@ -190,7 +190,7 @@ fn shown(value: &impl Serialize) -> Result<Value> {
     Ok(value)
 }
 
-/// Whatever a field's name gives away as a secret is hidden, at any depth.
+/// Masks the fields whose names mark them as secret, at any depth.
 fn mask(value: &mut Value) {
     match value {
         Value::Object(fields) => {

@@ -1,6 +1,6 @@
-//! The toy server of the tests, to point any client at: `cargo run -p coffer-mysql --example echo`, then
-//! `mysql --protocol=tcp -h 127.0.0.1 -P 9931 -u root` (greets with mysql_native_password; 9932 greets with
-//! caching_sha2_password).
+//! Runs the tests' toy server for use with any client: `cargo run -p coffer-mysql --example echo`, then `mysql
+//! --protocol=tcp -h 127.0.0.1 -P 9931 -u root`. Port 9931 offers mysql_native_password, and 9932
+//! caching_sha2_password.
 
 #[allow(dead_code, reason = "shared by several test programs")]
 #[path = "../tests/toy/mod.rs"]

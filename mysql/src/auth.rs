@@ -1,20 +1,20 @@
-//! Passwords without passwords: what is kept of an account's password, and checking a client's answer against it.
+//! Password digests, and verification of a client's challenge response against them.
 //!
-//! `mysql_native_password` keeps SHA1(SHA1(password)), `caching_sha2_password` SHA256(SHA256(password)). Because the
-//! latter digest is always at hand, every login takes that plugin's fast path and no password ever crosses the wire.
-//! Digests are secrets of the account: they do not print.
+//! `mysql_native_password` stores SHA1(SHA1(password)), and `caching_sha2_password` SHA256(SHA256(password)). The
+//! latter digest is always available, so logins take that plugin's fast path and the password never crosses the wire.
+//! Digests are secret and are never printed.
 
 use rand::Rng;
 use sha1::{Digest, Sha1};
 use sha2::Sha256;
 use std::fmt;
 
-/// A way to prove knowledge of a password.
+/// An authentication plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Plugin {
-    /// `mysql_native_password`: every client can.
+    /// `mysql_native_password`, which nearly all clients support.
     Native,
-    /// `caching_sha2_password`: MySQL clients from 8.0 on; those from 9.0 on know no other.
+    /// `caching_sha2_password`, supported by MySQL clients from 8.0. From 9.0 it is their only plugin.
     CachingSha2,
 }
 
@@ -27,7 +27,6 @@ impl Plugin {
         }
     }
 
-    /// The plugin with this name.
     pub(crate) fn from_name(name: &str) -> Option<Plugin> {
         [Plugin::Native, Plugin::CachingSha2].into_iter().find(|plugin| plugin.name() == name)
     }
@@ -43,7 +42,7 @@ pub fn sha2_digest(password: &[u8]) -> [u8; 32] {
     Sha256::digest(Sha256::digest(password)).into()
 }
 
-/// What an account's password left behind. An account without digests has no password.
+/// An account's password digests. An account without digests has no password.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Credentials {
     native: Option<[u8; 20]>,
@@ -54,7 +53,7 @@ impl Credentials {
     /// No password.
     pub const EMPTY: Credentials = Credentials { native: None, sha2: None };
 
-    /// Those of `password`; the empty one means no password.
+    /// The digests of `password`. An empty string means no password.
     pub fn of_password(password: &str) -> Credentials {
         match password.as_bytes() {
             [] => Credentials::EMPTY,
@@ -62,7 +61,7 @@ impl Credentials {
         }
     }
 
-    /// Those kept as [`native_digest`] and [`sha2_digest`]; an account may have one of them only.
+    /// Credentials from a stored [`native_digest`] and [`sha2_digest`]. An account may have only one of them.
     pub fn from_digests(native: Option<[u8; 20]>, sha2: Option<[u8; 32]>) -> Credentials {
         Credentials { native, sha2 }
     }
@@ -77,7 +76,7 @@ impl Credentials {
         self.sha2
     }
 
-    /// Those of nobody, so that an unknown user is refused after the same exchange as a known one.
+    /// Random credentials, so that an unknown user is refused after the same exchange as a known one.
     pub(crate) fn decoy() -> Credentials {
         let mut random = rand::rng();
         Credentials { native: Some(random.random()), sha2: Some(random.random()) }
@@ -88,7 +87,7 @@ impl Credentials {
         self.native.is_none() && self.sha2.is_none()
     }
 
-    /// The plugin to use with a client that would like `wished`.
+    /// The plugin to use with a client that prefers `wished`.
     pub(crate) fn plugin(&self, wished: Option<Plugin>) -> Plugin {
         match (wished, self.native, self.sha2) {
             (Some(wished), None, None) => wished,
@@ -97,7 +96,7 @@ impl Credentials {
         }
     }
 
-    /// Whether `answer`, given to `nonce` by way of `plugin`, proves the password.
+    /// Whether `answer` is the correct `plugin` response to `nonce`.
     pub(crate) fn accept(&self, plugin: Plugin, nonce: &Nonce, answer: &[u8]) -> bool {
         if self.is_empty() {
             return matches!(answer, [] | [0]);
@@ -115,7 +114,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// The answer is SHA1(password) XOR SHA1(nonce + digest).
+/// Verifies the response SHA1(password) XOR SHA1(nonce + digest).
 fn native_accepts(digest: &[u8; 20], nonce: &Nonce, answer: &[u8]) -> bool {
     let Ok(answer) = <[u8; 20]>::try_from(answer) else { return false };
     let mask: [u8; 20] = Sha1::new().chain_update(nonce.0).chain_update(digest).finalize().into();
@@ -123,7 +122,7 @@ fn native_accepts(digest: &[u8; 20], nonce: &Nonce, answer: &[u8]) -> bool {
     same(&found, digest)
 }
 
-/// The answer is SHA256(password) XOR SHA256(digest + nonce).
+/// Verifies the response SHA256(password) XOR SHA256(digest + nonce).
 fn sha2_accepts(digest: &[u8; 32], nonce: &Nonce, answer: &[u8]) -> bool {
     let Ok(answer) = <[u8; 32]>::try_from(answer) else { return false };
     let mask: [u8; 32] = Sha256::new().chain_update(digest).chain_update(nonce.0).finalize().into();
@@ -135,17 +134,17 @@ fn xor<const N: usize>(left: [u8; N], right: [u8; N]) -> [u8; N] {
     std::array::from_fn(|at| left[at] ^ right[at])
 }
 
-/// Equality in a time that does not depend on where the first difference is.
+/// Constant-time equality.
 fn same(left: &[u8], right: &[u8]) -> bool {
     left.len() == right.len() && left.iter().zip(right).fold(0, |seen, (a, b)| seen | (a ^ b)) == 0
 }
 
-/// 20 random bytes that a client mixes into its answer, so that an answer is good once.
+/// The 20-byte random challenge that prevents replay of a client's response.
 #[derive(Clone, Copy)]
 pub(crate) struct Nonce(pub(crate) [u8; 20]);
 
 impl Nonce {
-    /// A fresh one: seven bits per byte, neither NUL (ends a string) nor `$` (separates in MySQL's own tables).
+    /// A new nonce of 7-bit bytes, avoiding NUL (a string terminator) and `$` (a separator in MySQL's own tables).
     pub(crate) fn random() -> Nonce {
         let mut random = rand::rng();
         Nonce(std::array::from_fn(|_| match random.random_range(1..=126_u8) {
@@ -159,7 +158,7 @@ impl Nonce {
 pub(crate) mod tests {
     use super::*;
 
-    /// What a client answers.
+    /// Computes a client's response to `nonce`.
     pub(crate) fn answer(plugin: Plugin, password: &str, nonce: &Nonce) -> Vec<u8> {
         match plugin {
             _ if password.is_empty() => Vec::new(),

@@ -1,6 +1,7 @@
-//! Rows and parameters of prepared statements: fixed-width numbers, packed times, a bitmap of NULLs.
+//! The binary protocol for rows and parameters of prepared statements: fixed-width numbers, packed times and a NULL
+//! bitmap.
 //!
-//! Rows are laid out by the type of their column, parameters by the type the client sends with them.
+//! Row values are encoded by their column's type, and parameters by the type that the client sends.
 
 use crate::column::{Column, ColumnType};
 use crate::error::{ServerError, UNKNOWN};
@@ -8,10 +9,10 @@ use crate::lenenc::{Malformed, Reader, put_bytes};
 use crate::value::Value;
 use bytes::Bytes;
 
-/// In the bitmap of a row, the first column is this bit.
+/// Bit offset of the first column in a row's NULL bitmap.
 const ROW_BITMAP_OFFSET: usize = 2;
 
-/// Append `row`. Fails when a value does not fit its column; what was appended is then to be thrown away.
+/// Appends `row`. Fails if a value does not fit its column, and the caller must then discard the partial output.
 pub(crate) fn encode_row(out: &mut Vec<u8>, columns: &[Column], row: &[Value]) -> Result<(), ServerError> {
     out.push(0);
     let bitmap = out.len();
@@ -56,7 +57,7 @@ fn encode_value(out: &mut Vec<u8>, column: &Column, value: &Value) -> Result<(),
     Ok(())
 }
 
-/// The value in `N` bytes if it fits there with the column's sign.
+/// The value as `N` bytes, if it fits given the column's signedness.
 fn integer<const N: usize>(column: &Column, value: &Value) -> Option<[u8; N]> {
     let wide = match value {
         Value::Int(value) => i128::from(*value),
@@ -117,14 +118,14 @@ fn encode_time(out: &mut Vec<u8>, value: &Value) -> Option<()> {
     Some(())
 }
 
-/// The type of a parameter: its code, and whether it has no sign.
+/// A parameter's type code and unsigned flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ParamType {
     code: u8,
     unsigned: bool,
 }
 
-/// The arguments of COM_STMT_EXECUTE, read for a statement with `count` parameters.
+/// The parsed arguments of COM_STMT_EXECUTE.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Arguments {
     pub(crate) types: Vec<ParamType>,
@@ -132,8 +133,8 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// Read them. `types` are those of the last execution, which a client need not repeat; `sent` tells which
-    /// parameters came before, piece by piece, and have no value here.
+    /// Parses `count` parameters. `types` are from the last execution, since a client need not resend them. `sent`
+    /// identifies parameters that arrived earlier as long data and have no value in this packet.
     pub(crate) fn parse(
         packet: &[u8],
         count: u16,
@@ -182,13 +183,13 @@ fn decode_value(reader: &mut Reader<'_>, kind: ParamType) -> Result<Value, Malfo
         },
         (0x07 | 0x0c, _) => decode_date_time(reader)?,
         (0x0b, _) => decode_time(reader)?,
-        // Decimals, strings, enumerations, sets, JSON, blobs, bits, shapes.
+        // Decimals, strings, enums, sets, JSON, blobs, bits and geometry.
         (0x00 | 0x0f | 0x10 | 0xf5..=0xff, _) => text_or_bytes(reader.bytes()?),
         _ => return Err(Malformed),
     })
 }
 
-/// Text where it is UTF-8. Clients send text with the type of bytes and the other way round.
+/// Text if the bytes are valid UTF-8, otherwise bytes. Clients do not reliably declare which they send.
 pub(crate) fn text_or_bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => Value::text(text),

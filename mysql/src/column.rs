@@ -1,8 +1,8 @@
-//! What a client is told about a column: names, type, flags.
+//! Column definitions sent to clients: names, type and flags.
 
 use crate::lenenc::{put_bytes, put_int};
 
-/// The type of a column on the wire. Binary rows lay their values out by it.
+/// A column's wire type, which determines the encoding of values in binary rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ColumnType {
     /// 8 bit integer.
@@ -21,11 +21,11 @@ pub enum ColumnType {
     Decimal,
     /// No type: only NULLs.
     Null,
-    /// A day.
+    /// A date.
     Date,
-    /// A day and a time.
+    /// A date and time.
     DateTime,
-    /// A span of time.
+    /// A duration.
     Time,
     /// Text.
     VarString,
@@ -43,11 +43,11 @@ const FLAG_BLOB: u16 = 16;
 const FLAG_UNSIGNED: u16 = 32;
 const FLAG_BINARY: u16 = 128;
 const FLAG_NUMBER: u16 = 32_768;
-/// Decimals of a floating point column: as many as there are.
+/// The `decimals` value of a floating-point column, meaning no fixed scale.
 const DECIMALS_ANY: u8 = 31;
 
 impl ColumnType {
-    /// The byte that stands for the type.
+    /// The protocol's type code.
     pub(crate) fn code(self) -> u8 {
         match self {
             ColumnType::Tiny => 0x01,
@@ -80,7 +80,7 @@ impl ColumnType {
         )
     }
 
-    /// The widest display of a value, in bytes.
+    /// Maximum display width of a value, in bytes.
     fn length(self) -> u32 {
         match self {
             ColumnType::Null => 0,
@@ -102,30 +102,31 @@ impl ColumnType {
 /// A column of a result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
-    /// The heading.
+    /// The column name shown to the client.
     pub name: String,
-    /// The table it comes from, or empty.
+    /// The source table, or empty.
     pub table: String,
     /// The database of the table, or empty.
     pub database: String,
-    /// The type.
+    /// The wire type.
     pub kind: ColumnType,
-    /// Whether an integer has no sign.
+    /// Whether an integer column is unsigned.
     pub unsigned: bool,
-    /// Whether it may be NULL.
+    /// Whether values may be NULL.
     pub nullable: bool,
-    /// Whether it is part of the key.
+    /// Whether the column is part of the key.
     pub key: bool,
-    /// Whether its values are bytes instead of text.
+    /// Whether values are bytes instead of text.
     pub binary: bool,
-    /// Digits after the point of decimals; digits of a fraction of a second of times.
+    /// The scale of a decimal, or the fractional second digits of a time.
     pub decimals: u8,
-    /// Times print exactly `decimals` digits of a second as text; otherwise six, or none when they are zero.
+    /// Whether times print exactly `decimals` fractional digits. Otherwise they print six, or none if the fraction is
+    /// zero.
     pub exact_fraction: bool,
 }
 
 impl Column {
-    /// A nullable column of no table.
+    /// A nullable column that belongs to no table.
     pub fn new(name: impl Into<String>, kind: ColumnType) -> Column {
         Column {
             name: name.into(),
@@ -141,30 +142,30 @@ impl Column {
         }
     }
 
-    /// A text column of no table.
+    /// A text column that belongs to no table.
     pub fn text(name: impl Into<String>) -> Column {
         Column::new(name, ColumnType::VarString)
     }
 
-    /// The same column, of this table.
+    /// Sets the source database and table.
     pub fn of(mut self, database: impl Into<String>, table: impl Into<String>) -> Column {
         (self.database, self.table) = (database.into(), table.into());
         self
     }
 
-    /// The same column without a sign.
+    /// Marks the column as unsigned.
     pub fn unsigned(mut self) -> Column {
         self.unsigned = true;
         self
     }
 
-    /// The same column with this many decimals.
+    /// Sets the number of decimals.
     pub fn decimals(mut self, decimals: u8) -> Column {
         self.decimals = decimals;
         self
     }
 
-    /// The same column of times that print exactly this many digits of a second.
+    /// Makes times print exactly `digits` fractional digits.
     pub fn exact_fraction(mut self, digits: u8) -> Column {
         (self.decimals, self.exact_fraction) = (digits.min(6), true);
         self
@@ -189,7 +190,7 @@ impl Column {
         .sum()
     }
 
-    /// Append the column definition; with `default` as answers to COM_FIELD_LIST have it.
+    /// Appends the column definition. `default` adds the default value field of a COM_FIELD_LIST reply.
     pub(crate) fn encode(&self, out: &mut Vec<u8>, default: bool) {
         for text in ["def", &self.database, &self.table, &self.table, &self.name, &self.name] {
             put_bytes(out, text.as_bytes());

@@ -1,11 +1,10 @@
-//! What a client asks in one packet.
+//! Parsing of client command packets.
 
 use crate::lenenc::{Malformed, Reader};
 
 /// The flag of COM_STMT_EXECUTE that asks for a cursor.
 const READ_ONLY_CURSOR: u8 = 1;
 
-/// A command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Command<'a> {
     Quit,
@@ -28,7 +27,6 @@ pub(crate) enum Command<'a> {
 }
 
 impl<'a> Command<'a> {
-    /// Read a packet.
     pub(crate) fn parse(packet: &'a [u8]) -> Result<Command<'a>, Malformed> {
         let mut reader = Reader::new(packet);
         Ok(match reader.u8()? {
@@ -44,7 +42,7 @@ impl<'a> Command<'a> {
             0x17 => {
                 let statement = reader.u32()?;
                 let cursor = reader.u8()? & READ_ONLY_CURSOR != 0;
-                // The count of iterations is always 1.
+                // Skip the iteration count, which is always 1.
                 reader.take(4)?;
                 Command::Execute { statement, cursor, arguments: reader.take_rest() }
             }

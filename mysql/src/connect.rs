@@ -1,9 +1,8 @@
-//! From greeting to an open session.
+//! The connection phase, from the greeting to an open session.
 //!
-//! The server greets with a nonce and a plugin; the client answers for a user, after asking for TLS where both can. If the client used another plugin than
-//! the greeting's, or the account cannot use that one, the client is asked once more, by way of a plugin that both
-//! have and with a fresh nonce. A user that does not exist is refused after the very same exchange, so that names
-//! cannot be probed.
+//! The server sends a nonce and a plugin, and the client responds, after upgrading to TLS if both support it. If the
+//! client used a different plugin, or the account lacks that plugin's digest, the server requests an auth switch to a
+//! common plugin with a new nonce. An unknown user is refused after the same exchange, so names cannot be probed.
 
 use crate::auth::{Credentials, Nonce, Plugin};
 use crate::error::{ACCESS_DENIED, BAD_HANDSHAKE, ServerError, TLS_REQUIRED};
@@ -15,16 +14,15 @@ use crate::session::{Client, Done, Service, Session};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// caching_sha2_password: the answer was right, no need for the password itself.
+/// The caching_sha2_password status for a correct response, after which the password itself is not needed.
 const FAST_AUTH_SUCCESS: [u8; 2] = [1, 3];
 
-/// A session and what its client can.
 pub(crate) struct Opened {
     pub(crate) session: Box<dyn Session>,
     pub(crate) capabilities: u32,
 }
 
-/// Greet and let the client in. `None` when it was refused, or left.
+/// Sends the greeting and authenticates the client. `None` if it was refused or disconnected.
 pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     peer: &Peer,
@@ -58,7 +56,8 @@ pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(session.map(|session| Opened { session, capabilities }))
 }
 
-/// Check who the client says it is and open a session. `greeted` is what the client's answer may rest on.
+/// Authenticates the client and opens a session. `greeted` is the greeting's nonce and plugin, if the response may use
+/// them.
 pub(crate) async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     peer: &Peer,
@@ -75,7 +74,7 @@ pub(crate) async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     let Some((plugin, nonce, answer)) = exchange(wire, &response, &credentials, greeted).await? else {
         return Ok(None);
     };
-    // What was so before the client answered is past: the account may be gone, or others may have guessed too often.
+    // Look the account up again: during the exchange it may have been dropped, or blocked after failed logins.
     let account = match look() {
         Ok(account) => account.filter(|account| account.credentials.accept(plugin, &nonce, &answer)),
         Err(error) => return refuse(wire, &error).await,
@@ -102,7 +101,7 @@ pub(crate) async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// The answer to judge, and the plugin and nonce to judge it by.
+/// Performs an auth switch if needed. Returns the response to verify, with its plugin and nonce.
 async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     response: &Response,

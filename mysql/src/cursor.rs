@@ -1,8 +1,7 @@
-//! Results that wait for their client: it opens a cursor with COM_STMT_EXECUTE, and takes some rows with each
-//! COM_STMT_FETCH.
+//! Server-side cursors. A client opens one with COM_STMT_EXECUTE and reads rows with COM_STMT_FETCH.
 //!
-//! Nothing is gathered here but the batch at hand, so a result of any size needs little memory on both sides. What makes
-//! the rows holds on to tables meanwhile; so a cursor that nobody reads is closed after a while (`Statements::forget`).
+//! Only the current batch is buffered, so a result of any size needs little memory on both sides. The query keeps its
+//! tables pinned meanwhile, so idle cursors are closed after a while (`Statements::close_idle_cursors`).
 
 use crate::column::Column;
 use crate::error::ServerError;
@@ -12,23 +11,22 @@ use futures::StreamExt;
 use std::fmt;
 use tokio::time::Instant;
 
-/// The rest of a result.
+/// The unread rows of a result.
 pub(crate) struct Cursor {
     pub(crate) columns: Vec<Column>,
-    /// When the client last took rows.
+    /// When the client last fetched rows.
     pub(crate) read: Instant,
     batches: Batches,
     batch: std::vec::IntoIter<Row>,
 }
 
 impl Cursor {
-    /// All of it.
     pub(crate) fn new(rows: Rows) -> Cursor {
         let Rows { columns, batches } = rows;
         Cursor { columns, read: Instant::now(), batches, batch: Vec::new().into_iter() }
     }
 
-    /// The next row; `None` behind the last. Nothing is lost when this is given up.
+    /// The next row, or `None` at the end. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<Row>, ServerError> {
         loop {
             if let Some(row) = self.batch.next() {

@@ -1,7 +1,6 @@
-//! What a client is told when something fails: a number, an SQL state of five characters, a sentence.
+//! Errors as clients see them: a number, a five-character SQL state and a message.
 //!
-//! Numbers are constants here, with the state that belongs to each, so that a session names the error and never
-//! pairs number and state by hand.
+//! Each number is a constant that includes its SQL state, so sessions never pair the two by hand.
 
 use std::fmt;
 
@@ -12,7 +11,7 @@ pub struct ServerError {
     pub code: u16,
     /// The SQL state.
     pub state: [u8; 5],
-    /// The sentence.
+    /// The error message.
     pub message: String,
 }
 
@@ -41,11 +40,11 @@ macro_rules! codes {
 codes! {
     /// The database exists already.
     DATABASE_EXISTS = 1007, b"HY000";
-    /// The database to drop is not there.
+    /// The database to drop does not exist.
     DATABASE_NOT_THERE = 1008, b"HY000";
     /// Too many connections.
     TOO_MANY_CONNECTIONS = 1040, b"08004";
-    /// The client's first packets cannot be understood.
+    /// The client's handshake is malformed.
     BAD_HANDSHAKE = 1043, b"08S01";
     /// The account may not use the database.
     DATABASE_DENIED = 1044, b"42000";
@@ -59,9 +58,9 @@ codes! {
     UNKNOWN_DATABASE = 1049, b"42000";
     /// The table exists already.
     TABLE_EXISTS = 1050, b"42S01";
-    /// The table to drop is not there.
+    /// The table to drop does not exist.
     UNKNOWN_TABLE = 1051, b"42S02";
-    /// The server is going away.
+    /// The server is shutting down.
     SHUTDOWN = 1053, b"08S01";
     /// The column does not exist.
     UNKNOWN_COLUMN = 1054, b"42S22";
@@ -69,9 +68,9 @@ codes! {
     SYNTAX = 1064, b"42000";
     /// The statement has no text.
     EMPTY_QUERY = 1065, b"42000";
-    /// Not the owner of the connection to end.
+    /// The user does not own the connection to kill.
     KILL_DENIED = 1095, b"HY000";
-    /// Anything without a number of its own.
+    /// The generic error, for anything without a specific number.
     UNKNOWN = 1105, b"HY000";
     /// The table does not exist.
     NO_SUCH_TABLE = 1146, b"42S02";
@@ -81,40 +80,40 @@ codes! {
     OUT_OF_ORDER = 1156, b"08S01";
     /// The system variable does not exist.
     UNKNOWN_VARIABLE = 1193, b"HY000";
-    /// Waiting took too long.
+    /// A lock wait timed out.
     LOCK_TIMEOUT = 1205, b"HY000";
     /// The number of parameters is wrong.
     WRONG_ARGUMENTS = 1210, b"HY000";
     /// The account lacks a privilege.
     PRIVILEGE_NEEDED = 1227, b"42000";
-    /// Known, but not done here.
+    /// The feature is recognized but not supported.
     NOT_SUPPORTED = 1235, b"42000";
     /// The prepared statement does not exist.
     UNKNOWN_STATEMENT = 1243, b"HY000";
     /// A text is not valid in its character set.
     INVALID_CHARACTERS = 1300, b"HY000";
-    /// The statement was ended on request.
+    /// The statement was interrupted.
     INTERRUPTED = 1317, b"70100";
     /// Too many placeholders.
     TOO_MANY_PLACEHOLDERS = 1390, b"HY000";
-    /// Parameters sent piece by piece grew too large.
+    /// Parameters sent as long data exceeded the size limit.
     PARAMETER_TOO_LARGE = 1301, b"HY000";
     /// The statement has no cursor.
     NO_CURSOR = 1421, b"HY000";
     /// Too many prepared statements.
     TOO_MANY_STATEMENTS = 1461, b"42000";
-    /// Statement ran out of time.
+    /// The statement timed out.
     QUERY_TIMEOUT = 3024, b"HY000";
-    /// A packet says impossible things.
+    /// A packet is malformed.
     MALFORMED_PACKET = 1835, b"HY000";
-    /// The server takes logins over TLS only.
+    /// The server requires TLS.
     TLS_REQUIRED = 3159, b"HY000";
-    /// The client said nothing for too long.
+    /// The client was idle for too long.
     INACTIVE = 4031, b"HY000";
 }
 
 impl ServerError {
-    /// Any error, by number and state.
+    /// Creates an error from a number and SQL state.
     pub fn new(code: u16, state: [u8; 5], message: impl Into<String>) -> ServerError {
         Code(code, state).error(message)
     }

@@ -3,7 +3,7 @@
 use crate::auth::{Nonce, Plugin};
 use crate::lenenc::{Malformed, Reader, put_cstr};
 
-/// What either side can do; both use what both can.
+/// Capability flags. A connection uses those that both sides support.
 pub(crate) mod capability {
     pub(crate) const LONG_PASSWORD: u32 = 1;
     pub(crate) const FOUND_ROWS: u32 = 1 << 1;
@@ -12,7 +12,7 @@ pub(crate) mod capability {
     pub(crate) const IGNORE_SPACE: u32 = 1 << 8;
     pub(crate) const PROTOCOL_41: u32 = 1 << 9;
     pub(crate) const INTERACTIVE: u32 = 1 << 10;
-    /// Asked for in a packet of its own, before the client says who it is.
+    /// Requested in a separate packet, before the client sends its user name.
     pub(crate) const SSL: u32 = 1 << 11;
     pub(crate) const TRANSACTIONS: u32 = 1 << 13;
     pub(crate) const SECURE_CONNECTION: u32 = 1 << 15;
@@ -24,8 +24,7 @@ pub(crate) mod capability {
     pub(crate) const LENENC_AUTH: u32 = 1 << 21;
     pub(crate) const DEPRECATE_EOF: u32 = 1 << 24;
 
-    /// What this server can. LOCAL_FILES and COMPRESS are not among it, SSL is where there
-    /// is a certificate.
+    /// This server's capabilities. They exclude LOCAL_FILES and COMPRESS; SSL is added if there is a certificate.
     pub(crate) const SERVER: u32 = LONG_PASSWORD
         | FOUND_ROWS
         | LONG_FLAG
@@ -44,17 +43,17 @@ pub(crate) mod capability {
         | DEPRECATE_EOF;
 }
 
-/// The session commits each statement by itself.
+/// Status flag: autocommit is on.
 pub(crate) const STATUS_AUTOCOMMIT: u16 = 2;
-/// Another result follows.
+/// Status flag: another result follows.
 pub(crate) const STATUS_MORE_RESULTS: u16 = 8;
-/// The rows wait in a cursor.
+/// Status flag: a cursor is open for the rows.
 pub(crate) const STATUS_CURSOR_EXISTS: u16 = 64;
-/// The cursor had no more than these.
+/// Status flag: the cursor has sent its last row.
 pub(crate) const STATUS_LAST_ROW_SENT: u16 = 128;
 /// utf8mb4_general_ci: known to every client.
 const CHARSET: u8 = 45;
-/// More attributes than any client sends.
+/// Maximum connection attributes, which is more than any client sends.
 const MAX_ATTRIBUTES: usize = 64;
 
 /// The server's first packet.
@@ -63,12 +62,10 @@ pub(crate) struct Greeting<'a> {
     pub(crate) connection: u32,
     pub(crate) nonce: &'a Nonce,
     pub(crate) plugin: Plugin,
-    /// Whether TLS is offered.
     pub(crate) tls: bool,
 }
 
 impl Greeting<'_> {
-    /// Append the packet.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let [low, lower, higher, high] =
             (capability::SERVER | if self.tls { capability::SSL } else { 0 }).to_le_bytes();
@@ -86,28 +83,28 @@ impl Greeting<'_> {
     }
 }
 
-/// The packet that asks the client to answer again, by way of `plugin`.
+/// Appends the AuthSwitchRequest packet, which asks the client to respond again with `plugin`.
 pub(crate) fn encode_auth_switch(out: &mut Vec<u8>, plugin: Plugin, nonce: &Nonce) {
     out.push(0xfe);
     put_cstr(out, plugin.name().as_bytes());
     put_cstr(out, &nonce.0);
 }
 
-/// Whether the client's first packet asks for TLS: it ends where the name of the user would begin.
+/// Whether the client's first packet is an SSLRequest, which ends where the user name would begin.
 pub(crate) fn asks_for_tls(packet: &[u8]) -> bool {
     let capabilities = packet.first_chunk::<4>().map_or(0, |bytes| u32::from_le_bytes(*bytes));
     packet.len() == 4 + 4 + 1 + 23 && capabilities & capability::SSL != 0
 }
 
-/// Who the client says it is: in its first packet, or in COM_CHANGE_USER.
+/// The client's login request, from its handshake response or COM_CHANGE_USER.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Response {
-    /// What both sides can.
+    /// The capabilities that both sides support.
     pub(crate) capabilities: u32,
     pub(crate) user: String,
     pub(crate) answer: Vec<u8>,
     pub(crate) database: Option<String>,
-    /// The plugin of the answer; `None` from clients that do not name one.
+    /// The plugin that produced `answer`; `None` if the client names none.
     pub(crate) plugin: Option<String>,
     pub(crate) attributes: Vec<(String, String)>,
 }
@@ -120,7 +117,8 @@ impl Response {
         if capabilities & capability::PROTOCOL_41 == 0 {
             return Err(Malformed);
         }
-        // Longest packet, character set, 23 reserved bytes: all text is UTF-8 here whatever the client names.
+        // Skip the maximum packet size, character set and 23 reserved bytes. Text is always UTF-8, whatever the client
+        // requests.
         reader.take(4 + 1 + 23)?;
         let user = reader.ctext();
         let answer = if capabilities & capability::LENENC_AUTH != 0 {

@@ -1,13 +1,13 @@
-//! Comments to execute, `/*!40101 SET NAMES utf8 */`: dumps and drivers hide in them what only MySQL understands.
+//! Executable comments such as `/*!40101 SET NAMES utf8 */`, which dumps and drivers use for MySQL-specific syntax.
 
 use crate::lex::{Comments, Kind, tokens};
 use std::borrow::Cow;
 
-/// Comments for servers newer than this stay comments. As the version that `ServerOptions` tells by default.
+/// Comments for newer server versions are not executed. Matches the default version of `ServerOptions`.
 const VERSION: u32 = 80_033;
 
-/// `sql` with blanks in the place of the signs that make up such comments, so that their text is part of the
-/// statement; all other bytes stay where they are.
+/// Replaces the delimiters of executable comments with spaces, so that their text becomes part of the statement. All
+/// other bytes keep their offsets.
 pub fn expand(sql: &str) -> Cow<'_, str> {
     if !sql.contains("/*!") {
         return Cow::Borrowed(sql);

@@ -1,11 +1,11 @@
-//! The protocol's own numbers and strings: little-endian integers, NUL-ended and length-encoded strings.
+//! The protocol's primitive types: little-endian integers, and NUL-terminated and length-encoded strings.
 //!
-//! [`Reader`] never panics: reading past the end is [`Malformed`].
+//! [`Reader`] never panics: reading past the end returns [`Malformed`].
 
-/// The first byte of a text row's cell that is NULL.
+/// The marker of a NULL cell in a text row.
 pub(crate) const NULL_CELL: u8 = 0xfb;
 
-/// A packet that ends too early or says impossible things.
+/// A truncated or invalid packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed communication packet")]
 pub(crate) struct Malformed;
@@ -36,62 +36,53 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, value: &[u8]) {
     out.extend_from_slice(value);
 }
 
-/// Append a NUL-ended string; a NUL inside ends it early for the reader, so callers pass names only.
+/// Appends a NUL-terminated string. An embedded NUL would truncate it, so callers pass only names.
 pub(crate) fn put_cstr(out: &mut Vec<u8>, value: &[u8]) {
     out.extend_from_slice(value);
     out.push(0);
 }
 
-/// Reads a packet from its front.
+/// Reads values sequentially from a packet.
 #[derive(Debug, Clone)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Read `bytes`.
     pub(crate) fn new(bytes: &'a [u8]) -> Reader<'a> {
         Reader { rest: bytes }
     }
 
-    /// Whether all is read.
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// The next `count` bytes.
     pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
         let (taken, rest) = self.rest.split_at_checked(count).ok_or(Malformed)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    /// Everything that is left.
     pub(crate) fn take_rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.rest)
     }
 
-    /// The next `N` bytes.
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         self.take(N)?.try_into().map_err(|_| Malformed)
     }
 
-    /// One byte.
     pub(crate) fn u8(&mut self) -> Result<u8, Malformed> {
         Ok(self.array::<1>()?[0])
     }
 
-    /// Two bytes.
     pub(crate) fn u16(&mut self) -> Result<u16, Malformed> {
         self.array().map(u16::from_le_bytes)
     }
 
-    /// Four bytes.
     pub(crate) fn u32(&mut self) -> Result<u32, Malformed> {
         self.array().map(u32::from_le_bytes)
     }
 
-    /// Eight bytes.
     pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
         self.array().map(u64::from_le_bytes)
     }
@@ -113,7 +104,7 @@ impl<'a> Reader<'a> {
         self.take(usize::try_from(length).map_err(|_| Malformed)?)
     }
 
-    /// A NUL-ended string; the end of the packet ends it as well, as some clients leave the last NUL out.
+    /// A NUL-terminated string. The end of the packet also terminates it, because some clients omit the last NUL.
     pub(crate) fn cstr(&mut self) -> &'a [u8] {
         match self.rest.iter().position(|byte| *byte == 0) {
             Some(end) => {
@@ -125,7 +116,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A NUL-ended string as text; bytes that are not UTF-8 are replaced.
+    /// A NUL-terminated string as text, with invalid UTF-8 replaced.
     pub(crate) fn ctext(&mut self) -> String {
         String::from_utf8_lossy(self.cstr()).into_owned()
     }

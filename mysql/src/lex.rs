@@ -1,7 +1,7 @@
-//! SQL text as far as quotes and comments go; no grammar.
+//! A minimal SQL lexer that recognizes only quotes and comments.
 //!
-//! The rules are those of MySQL with its default modes: backslash escapes in strings, `--` opens a comment only when
-//! blank space follows, `#` opens one always, block comments do not nest, `/*!` is text to execute.
+//! It follows MySQL's default modes: strings have backslash escapes, `--` starts a comment only before whitespace, `#`
+//! always starts one, block comments do not nest, and `/*!` starts an executable comment.
 
 use std::ops::Range;
 
@@ -21,7 +21,7 @@ pub enum Kind {
     Unclosed,
     /// Letters, digits, `_`, `$` and characters outside ASCII.
     Word,
-    /// One other byte.
+    /// Any other single byte.
     Symbol(u8),
 }
 

@@ -1,26 +1,24 @@
-//! The MySQL wire protocol, server side; knows nothing of Coffer.
+//! The server side of the MySQL wire protocol, independent of Coffer.
 //!
-//! A caller accepts sockets and gives each one to [`serve`], with a [`Service`] that knows accounts and opens a
-//! [`Session`] per connection. From then on this crate speaks: greeting and authentication (`connect`), one command
-//! after the other (`server`), rows in text or binary form (`reply`). A session sees single statements as text and
-//! answers with a [`Reply`]; splitting of multi-statements ([`split`]) and placing of prepared parameters ([`params`])
-//! happen here.
+//! The caller accepts sockets and passes each to [`serve`], with a [`Service`] that looks up accounts and opens a
+//! [`Session`] per connection. This crate handles the handshake and authentication (`connect`), the command loop
+//! (`server`) and text or binary rows (`reply`). It also splits multi-statements ([`split`]) and substitutes prepared
+//! parameters ([`params`]), so a session receives single statements as text and returns a [`Reply`].
 //!
-//! Floors, each using only those above it:
+//! Module layers, each using only those above it:
 //!
 //! ```text
-//! lenenc  error  value                 bytes, numbers, texts
-//! lex -> split, params, hints          SQL as far as quotes and comments go
+//! lenenc  error  value                 primitive types, errors, values
+//! lex -> split, params, hints          lexing of quotes and comments
 //! link -> packet, auth  column         streams, frames, digests, metadata
-//! options                              limits and looks
-//! handshake  command  binary  text     what is inside a frame
-//! session  cursor  statements  reply   what a caller implements; rows that wait; prepared statements; answers
-//! connect  server                      the conversation
+//! options                              limits and settings
+//! handshake  command  binary  text     packet payloads
+//! session  cursor  statements  reply   caller traits, cursors, prepared statements, replies
+//! connect  server                      the connection state machine
 //! ```
 //!
-//! Nothing here writes to disk. Everything a client can make grow is bounded: [`ServerOptions`] holds the limits. No
-//! bytes a client sends make this crate panic. `LOAD DATA LOCAL INFILE` is never asked for, so a server built on this
-//! cannot read files of its clients.
+//! Nothing here writes to disk. All client-controlled sizes are bounded by [`ServerOptions`], and no client input
+//! causes a panic. The server never requests `LOAD DATA LOCAL INFILE`, so it cannot read client files.
 
 mod auth;
 mod binary;

@@ -1,7 +1,7 @@
-//! The stream under the frames: plain at first, TLS after a client asked for it.
+//! The transport below the packet layer: plaintext at first, TLS once the client requests it.
 //!
-//! A client sends its request for TLS and the first message of the handshake without waiting in between; what was read
-//! already therefore belongs to the handshake, and nothing said in the clear before it is believed afterwards.
+//! A client sends its TLS request and the first handshake message back to back. Bytes already buffered are therefore
+//! fed to the handshake, and are never trusted as plaintext afterwards.
 
 use bytes::{Buf, BytesMut};
 use rustls::ServerConfig;
@@ -13,16 +13,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-/// A stream that may become TLS.
+/// A stream that can be upgraded to TLS.
 pub(crate) enum Link<S> {
     Plain(S),
     Tls(Box<TlsStream<Resumed<S>>>),
-    /// A handshake failed.
+    /// The TLS handshake failed, which consumed the stream.
     Gone,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
-    /// Become TLS; `read`: what came behind the request for it.
+    /// Upgrades to TLS. `read` holds the bytes already buffered after the TLS request.
     pub(crate) async fn secure(&mut self, config: Arc<ServerConfig>, read: BytesMut) -> io::Result<()> {
         match std::mem::replace(self, Link::Gone) {
             Link::Plain(stream) => {
@@ -36,7 +36,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
 }
 
 impl<S> Link<S> {
-    /// Protocol and cipher, as OpenSSL calls them; `None` without TLS.
+    /// The TLS protocol and cipher, by their OpenSSL names; `None` without TLS.
     pub(crate) fn tls(&self) -> Option<(String, String)> {
         let Link::Tls(stream) = self else { return None };
         let session = stream.get_ref().1;
@@ -46,7 +46,7 @@ impl<S> Link<S> {
     }
 }
 
-/// A stream of which some bytes were read already.
+/// A stream that first replays bytes that were already read from it.
 pub(crate) struct Resumed<S> {
     read: BytesMut,
     stream: S,

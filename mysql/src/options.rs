@@ -1,31 +1,31 @@
-//! What a server is told about itself and about the other end of a connection.
+//! Server options, and the identity of a connection's peer.
 
 use crate::auth::Plugin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Limits and looks of a server.
+/// A server's limits and settings.
 #[derive(Debug, Clone)]
 pub struct ServerOptions {
-    /// The version clients are told; drivers choose their ways by its number.
+    /// The version reported to clients. Drivers choose features by it.
     pub version: String,
-    /// The plugin of the greeting; clients that prefer the other one are served as well.
+    /// The plugin offered in the greeting. Clients that prefer the other one are also supported.
     pub plugin: Plugin,
-    /// The longest packet a client may send, in bytes; also what its prepared statements may hold together.
+    /// Maximum size of a client packet in bytes. It also limits the total size of a connection's prepared statements.
     pub max_packet: usize,
-    /// How many statements a connection may have prepared.
+    /// Maximum prepared statements per connection.
     pub max_statements: usize,
     /// How long a client may take to log in.
     pub handshake_timeout: Duration,
-    /// How long a client may say nothing.
+    /// How long a client may be idle.
     pub idle_timeout: Duration,
-    /// How long a client may take none of the bytes sent to it, and no rows of a cursor.
+    /// Timeout for a client that stops reading its socket or fetching from a cursor.
     pub write_timeout: Duration,
-    /// With it, clients that ask for TLS get it.
+    /// The TLS configuration. If set, clients may request TLS.
     pub tls: Option<Arc<rustls::ServerConfig>>,
     /// Whether clients that do not ask for TLS are refused.
     pub tls_required: bool,
-    /// When the server started, for its statistics.
+    /// When the server started, for the uptime in its statistics.
     pub started: Instant,
 }
 
@@ -36,7 +36,7 @@ impl Default for ServerOptions {
             plugin: Plugin::Native,
             max_packet: 64 * 1024 * 1024,
             max_statements: 1024,
-            // A login that names a database waits for a leader; it is to hear that there is none.
+            // Long enough that a login that names a database and waits for a leader gets the "no leader" error.
             handshake_timeout: Duration::from_secs(20),
             idle_timeout: Duration::from_secs(8 * 3600),
             write_timeout: Duration::from_secs(600),
@@ -50,7 +50,7 @@ impl Default for ServerOptions {
 /// The other end of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// The number of the connection, unique while it lives.
+    /// The connection id, unique among open connections.
     pub connection: u32,
     /// The address of the client, without its port.
     pub host: String,

@@ -1,8 +1,9 @@
-//! Frames: a payload of any length as packets of at most 16 MiB - 1, each with its length and a sequence number.
+//! Packet framing: a payload of any length is split into packets of at most 16 MiB - 1, each with a length and a
+//! sequence number.
 //!
-//! Reading grows with the bytes that arrive, never with the length a client merely announces, and stops at a limit.
-//! Writing collects packets and sends them in pieces of [`FLUSH_AT`], so that a result set of any size needs little
-//! memory; a client that does not take its bytes within the write timeout is given up.
+//! The read buffer grows with the bytes received, never with the announced length, and has a limit. Output is buffered
+//! and flushed every [`FLUSH_AT`] bytes, so a result set of any size needs little memory. A client that does not read
+//! within the write timeout is disconnected.
 
 use crate::link::Link;
 use bytes::{Buf, Bytes, BytesMut};
@@ -13,42 +14,38 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
-/// The longest payload of one packet; one of exactly this length is followed by another.
+/// Maximum payload of one packet. A packet of exactly this length is continued by another.
 pub(crate) const MAX_PAYLOAD: usize = 0xff_ffff;
-/// Output is sent once this much has gathered.
+/// Buffered output is flushed at this size.
 pub(crate) const FLUSH_AT: usize = 64 * 1024;
-/// Input is read in pieces of this size.
 const READ_CHUNK: usize = 16 * 1024;
-/// While a statement runs, this much of what follows is read ahead; beyond it, nobody notices a client that goes, bytes.
+/// Maximum bytes read ahead while a statement runs. Once that many are buffered, a disconnect goes unnoticed.
 const AHEAD: usize = 64 * 1024;
-/// Buffers larger than this are given back after use.
+/// Buffers larger than this are freed after use.
 const KEEP: usize = 1024 * 1024;
-/// A client that takes nothing keeps its connection so long after the server wanted to end it.
+/// Write timeout once the server has been asked to stop the connection.
 const STOPPED_WITHIN: Duration = Duration::from_secs(3);
-/// How long saying goodbye may take.
 const CLOSE_WITHIN: Duration = Duration::from_secs(3);
-/// Bytes that a client must take within the times above.
+/// Size of each write. The write timeouts apply per chunk.
 const WRITE_AT_ONCE: usize = 64 * 1024;
 const HEADER: usize = 4;
 
-/// Why no packet came or went.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
     /// The socket failed, or ended inside a packet.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The client did not take what was sent.
+    /// The client stopped reading.
     #[error("the client took no bytes for {0:?}")]
     Stuck(Duration),
     /// A payload is longer than allowed.
     #[error("packet larger than {0} bytes")]
     TooLarge(usize),
-    /// A sequence number is not the next one.
     #[error("packets out of order")]
     OutOfOrder,
 }
 
-/// A stream of packets in both directions.
+/// A bidirectional packet stream.
 pub(crate) struct Wire<S> {
     stream: Link<S>,
     input: BytesMut,
@@ -58,7 +55,7 @@ pub(crate) struct Wire<S> {
     patience: Patience,
 }
 
-/// With clients that do not take what is sent to them.
+/// Applies timeouts to writes, for clients that stop reading.
 struct Patience {
     write_timeout: Duration,
     stop: watch::Receiver<bool>,
@@ -68,7 +65,7 @@ impl Patience {
     async fn with<T>(&self, write: impl Future<Output = io::Result<T>>) -> Result<T, WireError> {
         let mut stop = self.stop.clone();
         let stopped = async {
-            // Without a sender nobody will stop it.
+            // If the sender is dropped, no stop can be requested.
             if stop.wait_for(|stopped| *stopped).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -86,35 +83,34 @@ impl Patience {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
-    /// Packets over `stream`; payloads read may have up to `limit` bytes.
+    /// Wraps `stream`. Incoming payloads may have up to `limit` bytes.
     pub(crate) fn new(stream: S, limit: usize, write_timeout: Duration) -> Wire<S> {
         let stream = Link::Plain(stream);
         let patience = Patience { write_timeout, stop: watch::channel(false).1 };
         Wire { stream, input: BytesMut::new(), output: Vec::new(), sequence: 0, limit, patience }
     }
 
-    /// Wait for no client much longer once this says true.
+    /// Sets the stop signal. Once it is true, blocked writes fail after [`STOP_TIMEOUT`].
     pub(crate) fn stop_with(&mut self, stop: watch::Receiver<bool>) {
         self.patience.stop = stop;
     }
 
-    /// Allow payloads of `limit` bytes from now on.
     pub(crate) fn set_limit(&mut self, limit: usize) {
         self.limit = limit;
     }
 
-    /// Speak TLS from now on.
+    /// Upgrades the stream to TLS.
     pub(crate) async fn secure(&mut self, config: Arc<ServerConfig>) -> Result<(), WireError> {
         let read = std::mem::take(&mut self.input);
         Ok(self.stream.secure(config, read).await?)
     }
 
-    /// Protocol and cipher of TLS, where it is spoken.
+    /// The TLS protocol and cipher; `None` without TLS.
     pub(crate) fn tls(&self) -> Option<(String, String)> {
         self.stream.tls()
     }
 
-    /// A new exchange: the sequence starts again.
+    /// Starts a new command: resets the sequence number and frees large buffers.
     pub(crate) fn begin(&mut self) {
         self.sequence = 0;
         if self.output.capacity() > KEEP {
@@ -125,7 +121,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// The next payload; `None` when the client is gone between two packets.
+    /// The next payload; `None` if the client disconnected between packets.
     pub(crate) async fn read(&mut self) -> Result<Option<Bytes>, WireError> {
         let mut whole: Option<BytesMut> = None;
         loop {
@@ -162,7 +158,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Do some work; when `abandon` is set, only as long as the client is there. What the client sends meanwhile is kept.
+    /// Awaits `work`. If `abandon` is set, cancels it when the client disconnects. Input received meanwhile is
+    /// buffered.
     pub(crate) async fn attend<T>(&mut self, abandon: bool, work: impl Future<Output = T>) -> Result<T, WireError> {
         if !abandon {
             return Ok(work.await);
@@ -174,7 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Wait until the client is gone.
+    /// Waits until the client disconnects.
     async fn departure(&mut self) -> WireError {
         while self.input.len() < AHEAD {
             self.input.reserve(READ_CHUNK);
@@ -187,7 +184,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         std::future::pending().await
     }
 
-    /// Read until `wanted` bytes are buffered; false when the stream ends before.
+    /// Reads until `wanted` bytes are buffered. Returns false if the stream ends first.
     async fn fill(&mut self, wanted: usize) -> Result<bool, WireError> {
         while self.input.len() < wanted {
             self.input.reserve(READ_CHUNK);
@@ -249,24 +246,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         [low, middle, high, sequence]
     }
 
-    /// Send what has gathered if it is much.
+    /// Flushes if at least [`FLUSH_AT`] bytes are buffered.
     pub(crate) async fn relieve(&mut self) -> Result<(), WireError> {
         if self.output.len() >= FLUSH_AT { self.flush().await } else { Ok(()) }
     }
 
-    /// Send all that has gathered.
     pub(crate) async fn flush(&mut self) -> Result<(), WireError> {
         for part in self.output.chunks(WRITE_AT_ONCE) {
             self.patience.with(self.stream.write_all(part)).await?;
         }
         self.output.clear();
-        // TLS may hold much of it back until now.
+        // The TLS layer may still have buffered data.
         self.patience.with(self.stream.flush()).await
     }
 
-    /// Say goodbye to the stream.
     pub(crate) async fn close(&mut self) {
-        // The client may be gone already; there is nobody left to tell.
+        // Ignore errors, because the client may already have disconnected.
         let _ = tokio::time::timeout(CLOSE_WITHIN, self.stream.shutdown()).await;
     }
 }

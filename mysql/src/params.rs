@@ -1,7 +1,6 @@
-//! `?` placeholders of prepared statements: how many, and the text with values in their place.
+//! Counts and substitutes the `?` placeholders of prepared statements.
 //!
-//! A session executes text; so a prepared statement is its text until values are known, and then the text with each
-//! value written as a literal that cannot end early whatever it holds.
+//! Sessions execute text, so each value is substituted as a literal, escaped so that no content can end it early.
 
 use crate::error::{ServerError, TOO_MANY_PLACEHOLDERS, WRONG_ARGUMENTS};
 use crate::lex::{Comments, Kind, tokens};
@@ -33,7 +32,7 @@ pub fn substitute(sql: &str, values: &[Value]) -> Result<String, ServerError> {
     Ok(out)
 }
 
-/// Where the placeholders stand.
+/// Byte offsets of the placeholders.
 fn places(sql: &str) -> impl Iterator<Item = usize> + '_ {
     tokens(sql, Comments::Whole).filter(|(kind, _)| *kind == Kind::Symbol(b'?')).map(|(_, range)| range.start)
 }
@@ -70,7 +69,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever a text value holds, it stays one quoted piece and nothing follows it.
+        /// Any text value must stay a single quoted token with nothing after it.
         #[test]
         fn a_value_cannot_leave_its_quotes(text in r#"([a-z;?'"`\\#*/! \n-]|\PC|\x00){0,40}"#) {
             let sql = substitute("select ?;", &[Value::text(text)]).unwrap();

@@ -1,8 +1,8 @@
-//! Answers on the wire: OK, ERR and EOF packets, result sets.
+//! Encoding of replies: OK, ERR and EOF packets, and result sets.
 //!
-//! Clients of our time say DEPRECATE_EOF: then column definitions end without a packet of their own, and rows end with
-//! an OK packet that carries the EOF's first byte. Where a cursor was opened that packet stands behind the column
-//! definitions, and is what tells the client of the cursor.
+//! Modern clients set DEPRECATE_EOF. Column definitions then have no terminator, and rows end with an OK packet that
+//! starts with the EOF byte. If a cursor was opened, that packet follows the column definitions and announces the
+//! cursor.
 
 use crate::binary;
 use crate::column::Column;
@@ -21,7 +21,6 @@ const OK: u8 = 0x00;
 const EOF: u8 = 0xfe;
 const ERR: u8 = 0xff;
 
-/// How rows are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
     /// For COM_QUERY.
@@ -30,14 +29,13 @@ pub(crate) enum Format {
     Binary,
 }
 
-/// How an answer is to look.
+/// Encoding options of a reply.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Form {
-    /// What client and server can.
+    /// The negotiated capabilities.
     pub(crate) capabilities: u32,
-    /// Text or binary rows.
     pub(crate) format: Format,
-    /// Flags of the server's status, beside those that every answer has.
+    /// Server status flags to add to those that every reply has.
     pub(crate) status: u16,
 }
 
@@ -75,17 +73,15 @@ fn encode_error(out: &mut Vec<u8>, error: &ServerError) {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
-    /// Queue an OK packet.
     pub(crate) fn put_ok(&mut self, form: Form, done: &Done) {
         self.put(|out| encode_ok(out, OK, done, form.status()));
     }
 
-    /// Queue an ERR packet.
     pub(crate) fn put_error(&mut self, error: &ServerError) {
         self.put(|out| encode_error(out, error));
     }
 
-    /// Queue what ends a list of rows.
+    /// Queues the terminator of a list of rows.
     pub(crate) fn put_end(&mut self, form: Form) {
         if form.deprecates_eof() {
             self.put(|out| encode_ok(out, EOF, &Done::default(), form.status()));
@@ -99,7 +95,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.put(|out| out.extend_from_slice(&[EOF, 0, 0, low, high]));
     }
 
-    /// Queue column definitions and what ends them.
+    /// Queues column definitions and their terminator.
     pub(crate) fn put_columns(&mut self, form: Form, columns: &[Column]) {
         for column in columns {
             self.put(|out| column.encode(out, false));
@@ -109,7 +105,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Queue an answer, sending what gathers on the way. False when it ended with an error.
+    /// Queues a reply, flushing as the buffer fills. Returns false if the reply ended with an error.
     pub(crate) async fn put_reply(&mut self, form: Form, reply: Result<Reply, ServerError>) -> Result<bool, WireError> {
         let ended = match reply {
             Ok(Reply::Done(done)) => {
@@ -132,7 +128,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
         self.put(|out| put_int(out, columns.len() as u64));
         self.put_columns(form, &columns);
-        // Nobody makes rows for a client that is gone.
+        // Stop producing rows if the client disconnects.
         while let Some(batch) = self.attend(true, batches.next()).await? {
             let batch = match batch {
                 Ok(batch) => batch,
@@ -149,7 +145,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Ok(Ok(()))
     }
 
-    /// Queue the start of a result whose rows are asked for later.
+    /// Queues the header of a result whose rows the client fetches through a cursor.
     pub(crate) fn put_cursor(&mut self, form: Form, cursor: &Cursor) {
         self.put(|out| put_int(out, cursor.columns.len() as u64));
         for column in &cursor.columns {
@@ -158,7 +154,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.put_end(form.with(STATUS_CURSOR_EXISTS));
     }
 
-    /// Queue the next rows of a cursor, `count` at most. Whether it may have more.
+    /// Queues up to `count` rows of a cursor. Returns whether it may have more.
     pub(crate) async fn put_fetched(&mut self, form: Form, cursor: &mut Cursor, count: u32) -> Result<bool, WireError> {
         for _ in 0..count {
             let row = match self.attend(true, cursor.next()).await? {
@@ -213,7 +209,7 @@ mod tests {
         assert_eq!(out, b"\xff\x16\x04#3D000No");
     }
 
-    /// The first bytes and lengths of the packets that answer `reply`.
+    /// The first byte and length of each packet that encodes `reply`.
     async fn shape(capabilities: u32, format: Format, reply: Reply) -> Vec<(u8, usize)> {
         let (near, mut far) = duplex(1 << 20);
         let mut wire = Wire::new(near, 100, Duration::from_secs(5));

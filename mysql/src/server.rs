@@ -1,9 +1,8 @@
-//! One connection: greeting, then commands until either side has enough.
+//! Serves one connection: the handshake, then commands until either side closes.
 //!
-//! The client asks, the server answers, strictly in turn. Between two commands the connection may be ended by the
-//! server (idle too long, shutting down); a command that has begun is finished first. Of a failing socket nothing is
-//! told to anybody: the session is dropped, and what its last statement decided stands. A statement that the session may abandon is
-//! given up as soon as its client is gone.
+//! Requests and replies strictly alternate. The server may close the connection between commands (idle timeout or
+//! shutdown), but finishes a command that has begun. A socket failure drops the session without undoing its last
+//! statement. A statement that the session allows to be abandoned is cancelled as soon as the client disconnects.
 
 use crate::command::Command;
 use crate::connect::{Opened, authenticate, connect};
@@ -25,12 +24,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// Before a client is known, it may send this much in one packet.
+/// Maximum packet size before authentication.
 const HANDSHAKE_LIMIT: usize = 64 * 1024;
 
-/// Serve one connection to its end. When `stop` is ready, the connection ends after the command at hand.
+/// Serves one connection until it closes. When `stop` completes, the connection closes after the current command.
 ///
-/// Sockets should have TCP_NODELAY. The error is that of a socket; a client that leaves, however rudely, is none.
+/// Sockets should have TCP_NODELAY. Only socket errors are returned; a client disconnect, even an abrupt one, is not an
+/// error.
 pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     peer: Peer,
@@ -72,13 +72,13 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Whether the client just went.
+/// Whether the error only means that the client disconnected.
 fn is_departure(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
 }
 
-/// The last words to a client.
+/// Sends a final error before the connection closes.
 async fn farewell<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     code: Code,
@@ -139,13 +139,13 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 async fn becomes_true(flag: &mut watch::Receiver<bool>) {
-    // Without a sender it never does.
+    // If the sender is dropped, the flag never becomes true.
     if flag.wait_for(|flag| *flag).await.is_err() {
         std::future::pending().await
     }
 }
 
-/// What follows a command.
+/// What the connection does after a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
     Command,
@@ -160,7 +160,7 @@ struct Connection<'a, S> {
     session: Box<dyn Session>,
     statements: Statements,
     capabilities: u32,
-    /// Whether several statements may come in one text.
+    /// Whether multi-statement queries are enabled.
     multi: bool,
     asked: u64,
 }
@@ -170,7 +170,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         Form { capabilities: self.capabilities, format, status: if more { STATUS_MORE_RESULTS } else { 0 } }
     }
 
-    /// Queue an OK or an ERR packet.
     fn put_result(&mut self, result: Result<(), ServerError>) {
         match result {
             Ok(()) => self.wire.put_ok(self.form(Format::Text, false), &Done::default()),
@@ -211,7 +210,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         Ok(Next::Command)
     }
 
-    /// Commands whose answer is OK or an error.
+    /// Handles the commands whose reply is OK or an error.
     async fn simple(&mut self, command: Command<'_>) -> Result<(), ServerError> {
         match command {
             Command::Ping => Ok(()),
@@ -235,7 +234,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             }
         };
         if parts.is_empty() {
-            // Between two `;`, or a comment alone: dumps have such, and nothing is to be done.
+            // An empty statement or a lone comment, as found in dumps, succeeds without effect.
             self.put_result(Ok(()));
             return Ok(());
         }
@@ -251,7 +250,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         Ok(())
     }
 
-    /// The statements of a text.
+    /// Splits a query into statements. Fails if there are several and multi-statements are disabled.
     fn parts<'t>(&self, sql: &'t str) -> Result<Vec<&'t str>, ServerError> {
         let parts = split::statements(sql);
         match parts[..] {

@@ -1,4 +1,4 @@
-//! What a caller implements and answers with.
+//! The traits that a caller implements, and their reply types.
 
 use crate::auth::Credentials;
 use crate::column::Column;
@@ -11,7 +11,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// Rows as they come, some at a time: memory holds one batch, whatever the size of the result.
+/// A stream of row batches. Only one batch is in memory at a time.
 pub type Batches = Pin<Box<dyn Stream<Item = Result<Vec<Row>, ServerError>> + Send>>;
 
 /// A result set.
@@ -28,21 +28,21 @@ impl fmt::Debug for Rows {
     }
 }
 
-/// The end of a statement without rows.
+/// The result of a statement that returns no rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Done {
     /// Rows written or removed.
     pub affected: u64,
-    /// Warnings.
+    /// Number of warnings.
     pub warnings: u16,
-    /// A line for people, shown below `Query OK`.
+    /// A human-readable line, shown below `Query OK`.
     pub info: String,
 }
 
-/// The answer to one statement.
+/// The reply to one statement.
 #[derive(Debug)]
 pub enum Reply {
-    /// Done, no rows.
+    /// Success without rows.
     Done(Done),
     /// A result set.
     Rows(Rows),
@@ -70,63 +70,64 @@ impl Reply {
     }
 }
 
-/// What is known of a prepared statement before it runs.
+/// Metadata of a prepared statement.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Prepared {
     /// The number of placeholders.
     pub params: u16,
-    /// The columns of the result; none where they are not known yet, clients then take those of the execution.
+    /// The result columns. Empty if not yet known, in which case clients use those sent on execution.
     pub columns: Vec<Column>,
 }
 
-/// An account as it is now.
+/// The current state of an account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Account {
-    /// What the service calls it.
+    /// The service's identifier for the account.
     pub key: String,
-    /// What is kept of its password.
+    /// The password digests.
     pub credentials: Credentials,
 }
 
-/// Who is connected.
+/// An authenticated client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Client {
-    /// The number of the connection, as in `SHOW PROCESSLIST`.
+    /// The connection id, as in `SHOW PROCESSLIST`.
     pub connection: u32,
     /// The user, as authenticated.
     pub user: String,
-    /// The key of the account whose password it was.
+    /// The key of the account that authenticated.
     pub account: String,
-    /// Where the client is.
+    /// The client's address.
     pub host: String,
-    /// What the client says of itself: program, version, operating system.
+    /// Connection attributes sent by the client, such as program, version and operating system.
     pub attributes: Vec<(String, String)>,
     /// Protocol and cipher, such as `TLSv1.3` and `TLS_AES_256_GCM_SHA384`; `None` without TLS.
     pub tls: Option<(String, String)>,
 }
 
-/// Knows accounts and opens sessions.
+/// Looks up accounts and opens sessions.
 #[async_trait]
 pub trait Service: Send + Sync {
-    /// A client is about to log in: accounts should be up to date.
+    /// Called before a login, so that the service can bring its accounts up to date.
     async fn refresh(&self) -> Result<(), ServerError> {
         Ok(())
     }
 
-    /// The account of `user` coming from `host`; `None` when there is none. Asked before the client answers, to choose how it
-    /// proves its password, and once more to judge the answer, which may have taken it a while.
+    /// The account of `user` connecting from `host`, or `None`. Called twice per login: to choose the plugin, and again
+    /// to verify the response, which may arrive much later.
     fn account(&self, user: &str, host: &str) -> Result<Option<Account>, ServerError>;
 
-    /// A login failed. The client is told when this returns, so that guessing can be counted and slowed.
+    /// Called when a login fails. The error is sent only after this returns, so the service can count and throttle
+    /// guesses.
     async fn refused(&self, user: &str, host: &str) {
         let _ = (user, host);
     }
 
-    /// A session for a client whose password was right.
+    /// Opens a session for an authenticated client.
     async fn open(&self, client: Client) -> Result<Box<dyn Session>, ServerError>;
 }
 
-/// One client's conversation: current database, variables. Texts are single statements without the `;`.
+/// One client's session, with its current database and variables. SQL arguments are single statements without the `;`.
 #[async_trait]
 pub trait Session: Send {
     /// Make `name` the current database.
@@ -135,21 +136,21 @@ pub trait Session: Send {
     /// Run a statement.
     async fn query(&mut self, sql: &str) -> Result<Reply, ServerError>;
 
-    /// Whether a statement may be given up when the client is gone before the answer: it is run for the answer alone.
+    /// Whether a statement may be cancelled if the client disconnects, because it has no side effects.
     fn may_abandon(&self, sql: &str) -> bool {
         let _ = sql;
         false
     }
 
-    /// How long the client may say nothing, where the session knows better than the options.
+    /// The session's idle timeout, if it overrides the server's.
     fn idle_timeout(&self) -> Option<Duration> {
         None
     }
 
-    /// Forget everything but the user and the current database.
+    /// Resets the session, except for the user and the current database.
     async fn reset(&mut self) -> Result<(), ServerError>;
 
-    /// Look at a statement with placeholders.
+    /// Prepares a statement with placeholders.
     async fn prepare(&mut self, sql: &str) -> Result<Prepared, ServerError> {
         Ok(Prepared { params: params::count(sql)?, columns: Vec::new() })
     }
@@ -160,7 +161,7 @@ pub trait Session: Send {
         self.query(&sql).await
     }
 
-    /// The columns of `table` whose names match the LIKE pattern, for clients that complete names as one types.
+    /// The columns of `table` whose names match the LIKE pattern, for clients with name completion.
     async fn fields(&mut self, table: &str, pattern: &str) -> Result<Vec<Column>, ServerError> {
         let _ = (table, pattern);
         Ok(Vec::new())

@@ -1,13 +1,13 @@
-//! Cuts a text into its statements at each `;` that is neither quoted nor in a comment, and a list of rows into chunks.
+//! Splits SQL text into statements at each `;` outside quotes and comments, and row lists into chunks.
 
 use crate::lex::{Comments, Kind, tokens};
 use std::ops::Range;
 
-/// Statements that one text may have.
+/// Maximum statements in one query.
 pub const MAX_STATEMENTS: usize = 65_536;
 
-/// The statements of `sql`, without their `;` and the blank space around them. Parts that hold nothing but blanks and
-/// comments are left out, and so is what follows one more than [`MAX_STATEMENTS`].
+/// The statements of `sql`, trimmed and without their `;`. Parts with only whitespace and comments are omitted.
+/// Scanning stops after [`MAX_STATEMENTS`] + 1 statements.
 pub fn statements(sql: &str) -> Vec<&str> {
     let mut found = Vec::new();
     let (mut start, mut content) = (0, false);

@@ -1,10 +1,10 @@
-//! The prepared statements of one connection: texts, parameter types, parameters that arrived piece by piece.
+//! The prepared statements of one connection: their text, parameter types and long data.
 //!
-//! Their number and the bytes they hold are bounded. Pieces of parameters have no answer on the wire; so when they
-//! grow too large, the next execution says it.
+//! Their number and total size are bounded. COM_STMT_SEND_LONG_DATA has no reply, so the next execution reports an
+//! overflow.
 //!
-//! A statement has at most one cursor. It ends with the last row, with the next execution, and when nobody reads it: clients
-//! leave results half read without a word. Of too many the one gives way that was left longest ago.
+//! A statement has at most one cursor. It closes after the last row, on the next execution or when idle, because
+//! clients silently abandon half-read results. At the cursor limit, the least recently read one is closed.
 
 use crate::binary::{Arguments, ParamType, text_or_bytes};
 use crate::cursor::Cursor;
@@ -16,7 +16,7 @@ use std::mem::take;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Cursors that a connection may have open.
+/// Maximum open cursors per connection.
 const MAX_CURSORS: usize = 16;
 
 #[derive(Debug)]
@@ -35,7 +35,6 @@ impl Statement {
     }
 }
 
-/// All of them.
 #[derive(Debug)]
 pub(crate) struct Statements {
     open: BTreeMap<u32, Statement>,
@@ -46,12 +45,11 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    /// None yet; up to `max_count`, holding up to `max_bytes`.
     pub(crate) fn new(max_count: usize, max_bytes: usize) -> Statements {
         Statements { open: BTreeMap::new(), last: 0, held: 0, max_count, max_bytes }
     }
 
-    /// Keep a statement; its number.
+    /// Stores a statement and returns its id.
     pub(crate) fn insert(&mut self, sql: &str, params: u16) -> Result<u32, ServerError> {
         if self.open.len() >= self.max_count || self.held + sql.len() > self.max_bytes {
             return Err(TOO_MANY_STATEMENTS.error(format!(
@@ -71,20 +69,18 @@ impl Statements {
         Ok(self.last)
     }
 
-    /// Forget a statement, if it is there.
     pub(crate) fn close(&mut self, id: u32) {
         if let Some(statement) = self.open.remove(&id) {
             self.held -= statement.sql.len() + statement.pieces_size();
         }
     }
 
-    /// Forget all.
     pub(crate) fn clear(&mut self) {
         self.open.clear();
         self.held = 0;
     }
 
-    /// Drop the pieces of parameters, and the cursor.
+    /// Discards a statement's long data and cursor.
     pub(crate) fn reset(&mut self, id: u32) -> Result<(), ServerError> {
         let statement = self.open.get_mut(&id).ok_or_else(|| unknown(id, "mysqld_stmt_reset"))?;
         self.held -= statement.pieces_size();
@@ -94,7 +90,7 @@ impl Statements {
         Ok(())
     }
 
-    /// Add a piece to a parameter.
+    /// Appends long data to a parameter.
     pub(crate) fn append(&mut self, id: u32, parameter: u16, data: &[u8]) {
         let Some(statement) = self.open.get_mut(&id).filter(|statement| parameter < statement.params) else { return };
         if self.held + data.len() > self.max_bytes {
@@ -105,7 +101,7 @@ impl Statements {
         }
     }
 
-    /// Keep a cursor of a statement.
+    /// Stores a statement's cursor. At the limit, closes the least recently read one.
     pub(crate) fn put_cursor(&mut self, id: u32, cursor: Cursor) {
         if self.cursors().count() >= MAX_CURSORS
             && let Some((_, left)) = self.cursors().min()
@@ -117,17 +113,17 @@ impl Statements {
         }
     }
 
-    /// When each open one was last read, and its statement.
+    /// The last read time and statement id of each open cursor.
     fn cursors(&self) -> impl Iterator<Item = (Instant, u32)> {
         self.open.iter().filter_map(|(id, statement)| Some((statement.cursor.as_ref()?.read, *id)))
     }
 
-    /// The cursor of a statement; it goes back with [`Statements::put_cursor`].
+    /// Takes a statement's cursor. Return it with [`Statements::put_cursor`].
     pub(crate) fn take_cursor(&mut self, id: u32) -> Option<Cursor> {
         self.open.get_mut(&id)?.cursor.take()
     }
 
-    /// As long as this is waited for, cursors are closed that nobody read for so long.
+    /// Closes cursors that have been idle for `after`. Runs for as long as the future is polled.
     pub(crate) async fn forget(&mut self, after: Duration) -> Infallible {
         loop {
             let Some((read, left)) = self.cursors().min() else { return std::future::pending().await };
@@ -136,7 +132,7 @@ impl Statements {
         }
     }
 
-    /// The text and the values of an execution.
+    /// The SQL text and parameter values for an execution.
     pub(crate) fn execute(&mut self, id: u32, arguments: &[u8]) -> Result<(String, Vec<Value>), ServerError> {
         let statement = self.open.get_mut(&id).ok_or_else(|| unknown(id, "mysqld_stmt_execute"))?;
         statement.cursor = None;
@@ -202,7 +198,7 @@ mod tests {
         assert_eq!(statements.held, 0);
     }
 
-    /// A statement whose cursor was read so long ago.
+    /// Inserts a statement whose cursor was last read `ago`.
     fn left(statements: &mut Statements, ago: Duration) -> u32 {
         let id = statements.insert("select", 0).unwrap();
         let mut cursor = Cursor::new(Rows { columns: Vec::new(), batches: Box::pin(futures::stream::pending()) });

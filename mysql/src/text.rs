@@ -1,11 +1,10 @@
-//! Rows as text: each value a length-encoded string, NULL a byte of its own.
+//! The text protocol for rows: each value is a length-encoded string, and NULL is a special byte.
 
 use crate::column::Column;
 use crate::lenenc::{NULL_CELL, put_bytes};
 use crate::value::Value;
 use std::io::Write;
 
-/// Append `row`.
 pub(crate) fn encode_row(out: &mut Vec<u8>, columns: &[Column], row: &[Value]) {
     for (value, column) in row.iter().zip(columns) {
         match value {
@@ -20,7 +19,7 @@ pub(crate) fn encode_row(out: &mut Vec<u8>, columns: &[Column], row: &[Value]) {
     }
 }
 
-/// Numbers and times print in far less than 251 bytes, so that one byte tells the length.
+/// Appends a number or time. Its text is always shorter than 251 bytes, so the length fits in one byte.
 fn put_short(out: &mut Vec<u8>, value: &Value) {
     let start = out.len();
     out.push(0);
@@ -29,11 +28,11 @@ fn put_short(out: &mut Vec<u8>, value: &Value) {
     out[start] = (out.len() - start - 1) as u8;
 }
 
-/// A day and a time of day with exactly so many digits of a second.
+/// Appends a datetime with exactly `digits` fractional digits.
 fn put_time(out: &mut Vec<u8>, time: &Value, micros: u32, digits: u8) {
     let start = out.len();
     put_short(out, time);
-    // The length, `YYYY-MM-DD hh:mm:ss`, and what comes after the second.
+    // Keep the length byte and `YYYY-MM-DD hh:mm:ss`, then append the fraction.
     out.truncate(start + 1 + WHOLE_SECONDS);
     let digits = usize::from(digits);
     if digits > 0 {

@@ -9,7 +9,7 @@ pub type Row = Vec<Value>;
 /// One value. Decimals and integers wider than 64 bits travel as [`Value::Text`] in a decimal or string column.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// No value.
+    /// SQL NULL.
     Null,
     /// A signed integer of any width.
     Int(i64),
@@ -23,7 +23,7 @@ pub enum Value {
     Text(String),
     /// Bytes that need not be text.
     Bytes(Bytes),
-    /// A day.
+    /// A date.
     Date {
         /// Year, 0 to 9999.
         year: u16,
@@ -32,7 +32,7 @@ pub enum Value {
         /// Day of the month.
         day: u8,
     },
-    /// A day and a time of day.
+    /// A date and time of day.
     DateTime {
         /// Year, 0 to 9999.
         year: u16,
@@ -49,7 +49,7 @@ pub enum Value {
         /// Microseconds.
         micros: u32,
     },
-    /// A span of time.
+    /// A duration.
     Time {
         /// Whether the span is negative.
         negative: bool,
@@ -65,7 +65,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// Text.
+    /// Creates a text value.
     pub fn text(value: impl Into<String>) -> Value {
         Value::Text(value.into())
     }
@@ -75,7 +75,7 @@ impl Value {
     pub fn literal(&self) -> Option<String> {
         Some(match self {
             Value::Null => "NULL".to_owned(),
-            // The blank keeps `a-?` with -1 from becoming a comment.
+            // The space keeps `a-?` with -1 from becoming a comment.
             Value::Int(value) if *value < 0 => format!(" {value}"),
             Value::Float(value) if !value.is_finite() => return None,
             Value::Double(value) if !value.is_finite() => return None,
@@ -112,7 +112,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// As MySQL prints them: plain digits between 1e-15 and 1e15, an exponent outside.
+/// Writes a float as MySQL does: plain digits between 1e-15 and 1e15, otherwise with an exponent.
 fn write_float(f: &mut fmt::Formatter<'_>, size: f64, value: &(impl fmt::Display + fmt::LowerExp)) -> fmt::Result {
     if size == 0.0 || !size.is_finite() || (1e-15..1e15).contains(&size) {
         write!(f, "{value}")

@@ -1,6 +1,6 @@
-//! Clients that operators use, against the toy server: the mariadb shell, PyMySQL, MySQL's own Python connector.
+//! Tests real clients against the toy server: the mariadb shell, PyMySQL and MySQL's own Python connector.
 //!
-//! `tests/run` installs them. A missing client goes into the skip report, and fails the test with `CI=true`.
+//! `tests/run` installs them. A missing client is reported as a skip, and fails the test with `CI=true`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,7 @@ use coffer_mysql::Plugin;
 use coffer_stdx::testing;
 use std::process::{Command, Output};
 
-/// Run a client; `None`, reported as a skip, when it is not installed.
+/// Runs a client. If it is not installed, reports a skip and returns `None`.
 async fn run(mut command: Command) -> Option<Output> {
     let program = command.get_program().to_string_lossy().into_owned();
     let run = tokio::task::spawn_blocking(move || command.output()).await.unwrap();
@@ -90,7 +90,7 @@ async fn python_client(module: &str) {
     for plugin in [Plugin::Native, Plugin::CachingSha2] {
         let port = toy::listen(0, plugin).await.unwrap();
         let mut command = Command::new(testing::python());
-        // Asked at run time: a cached test may run in another checkout than it was built in.
+        // Read the variable at run time, because a cached test binary may run in a different checkout.
         command.arg(format!("{}/tests/clients.py", std::env::var("CARGO_MANIFEST_DIR").unwrap()));
         command.arg(module).arg(port.to_string());
         let output = run(command).await.unwrap();

@@ -1,4 +1,4 @@
-//! Conversations byte by byte, over a pipe instead of a socket: ends, limits, and clients that send nonsense.
+//! Byte-level protocol tests over an in-memory pipe: disconnects, limits and malformed input.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,11 +17,11 @@ use toy::Toy;
 
 const BASIC: u32 = (1 << 9) | (1 << 15) | (1 << 19);
 const DEPRECATE_EOF: u32 = 1 << 24;
-/// Flags of the status.
+/// Server status flags.
 const CURSOR_EXISTS: u16 = 64;
 const LAST_ROW_SENT: u16 = 128;
 
-/// A client that knows frames and nothing else.
+/// A minimal client that implements only packet framing.
 struct Raw {
     stream: DuplexStream,
     sequence: u8,
@@ -69,7 +69,7 @@ impl Raw {
         self
     }
 
-    /// The number of a statement without parameters whose columns are not known.
+    /// Prepares a statement with no parameters and unknown columns, and returns its id.
     async fn prepare(&mut self, sql: &str) -> u32 {
         let told = self.command(&[b"\x16", sql.as_bytes()].concat()).await.unwrap();
         assert_eq!((told[0], &told[5..9]), (0, &[0; 4][..]));
@@ -80,7 +80,7 @@ impl Raw {
         self.command(&[&[0x17][..], &statement.to_le_bytes(), &[flags, 1, 0, 0, 0]].concat()).await.unwrap()
     }
 
-    /// Ask a cursor for rows: how many came, and the status behind them.
+    /// Fetches from a cursor. Returns the row count and the final status flags.
     async fn fetch(&mut self, statement: u32, rows: u32) -> Result<(usize, u16), u16> {
         let mut packet = self.command(&[&[0x1c][..], &statement.to_le_bytes(), &rows.to_le_bytes()].concat()).await;
         for count in 0.. {
@@ -95,13 +95,13 @@ impl Raw {
     }
 }
 
-/// The status in what ends rows: an EOF packet of 5 bytes, or an OK packet that looks like one.
+/// The status flags of a row terminator: a 5-byte EOF packet, or an OK packet with the EOF header.
 fn status(end: &[u8]) -> u16 {
     assert_eq!(end[0], 0xfe, "{end:?}");
     u16::from_le_bytes([end[3], end[4]])
 }
 
-/// The answer of root, who has no password, to the greeting.
+/// The handshake response for root, who has no password.
 fn hello(capabilities: u32) -> Vec<u8> {
     [&capabilities.to_le_bytes()[..], &[0; 28], b"root\0\0mysql_native_password\0"].concat()
 }
@@ -150,7 +150,7 @@ async fn commands_that_are_not_done_are_answered() {
     assert_eq!(raw.command(&[1]).await, None);
 }
 
-/// A service whose only account is dropped between two looks.
+/// A service whose only account is dropped between the two lookups of a login.
 struct Dropping(AtomicU32);
 
 #[async_trait]
@@ -176,8 +176,8 @@ async fn a_login_is_judged_by_the_account_as_it_is_then() {
     assert_eq!(code(&raw.read().await.unwrap()), 1045);
 }
 
-/// What Connector/J does with `useCursorFetch=true`: right behind the columns it looks whether there is a cursor, whatever it
-/// was told of EOF packets.
+/// Mimics Connector/J with `useCursorFetch=true`, which checks for a cursor right after the column definitions,
+/// regardless of DEPRECATE_EOF.
 #[tokio::test]
 async fn rows_wait_in_a_cursor_for_their_client() {
     for capabilities in [BASIC, BASIC | DEPRECATE_EOF] {
@@ -190,7 +190,7 @@ async fn rows_wait_in_a_cursor_for_their_client() {
             assert!(raw.read().await.unwrap().starts_with(b"\x03def"));
             assert_eq!(status(&raw.read().await.unwrap()) & CURSOR_EXISTS, CURSOR_EXISTS);
             assert_eq!(raw.fetch(statement, 1500).await, Ok((1500, 2 | CURSOR_EXISTS)));
-            // Others may run meanwhile.
+            // Other statements may run while the cursor is open.
             assert_eq!(raw.command(b"\x03set x").await.unwrap()[0], 0);
         }
         assert_eq!(raw.fetch(statement, 1000).await, Ok((1000, 2 | CURSOR_EXISTS)));
@@ -229,7 +229,7 @@ async fn a_client_that_takes_nothing_goes_soon_after_the_stop() {
         serve(far, peer, &ServerOptions::default(), &Toy, stop).await
     });
     let mut raw = Raw { stream, sequence: 0 }.log_in().await;
-    // The first bytes of an answer that does not fit into the pipe.
+    // Read only the first bytes of a reply that does not fit in the pipe.
     raw.sequence = 0;
     raw.send(b"\x03select big 1000000").await;
     raw.stream.read_exact(&mut [0; 100]).await.unwrap();
@@ -262,7 +262,7 @@ async fn commands_sent_ahead_are_kept() {
     }
     let mut texts = Vec::new();
     while texts.len() < 2 {
-        // Columns, their end, a row, the end.
+        // Expect the column packets, their terminator, one row and the final terminator.
         let mut packets = Vec::new();
         for _ in 0..5 {
             packets.push(raw.read().await.unwrap());
@@ -331,7 +331,7 @@ async fn a_response_of_another_protocol_is_refused() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Whatever commands come, the server neither panics nor hangs.
+    /// Arbitrary commands must not make the server panic or hang.
     #[test]
     fn random_commands_do_not_panic(packets in proptest::collection::vec((0..0x20_u8, proptest::collection::vec(any::<u8>(), 0..40)), 0..8)) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

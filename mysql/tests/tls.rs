@@ -1,4 +1,4 @@
-//! TLS on the wire: the upgrade in the middle of the handshake, and clients that do it wrong.
+//! Tests of the TLS upgrade during the handshake, including misbehaving clients.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -19,7 +19,7 @@ use toy::Toy;
 
 const BASIC: u32 = (1 << 9) | (1 << 15) | (1 << 19);
 const TLS: u32 = 1 << 11;
-/// How long an answer may take on a slow machine.
+/// Reply timeout, generous for slow machines.
 const SOON: Duration = Duration::from_secs(60);
 
 struct Ends {
@@ -41,7 +41,7 @@ fn ends() -> Ends {
     Ends { server: Arc::new(server), client: Arc::new(client) }
 }
 
-/// A connection whose greeting was read.
+/// Opens a connection and reads its greeting.
 async fn greeted(options: ServerOptions) -> (DuplexStream, Vec<u8>) {
     let (mut stream, far) = duplex(1 << 20);
     let peer = Peer { connection: 1, host: "pipe".to_owned() };
@@ -65,7 +65,7 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), sequence: u8, payload: &[u
     stream.flush().await.unwrap();
 }
 
-/// The first packet of a client, up to the name of the user.
+/// A client's first packet, up to the user name.
 fn head(capabilities: u32) -> Vec<u8> {
     let mut head = capabilities.to_le_bytes().to_vec();
     head.resize(32, 0);
@@ -110,7 +110,7 @@ async fn tls_can_be_required_and_is_not_asked_for_twice() {
     assert_eq!(code(&read(&mut plain).await.unwrap()), 3159);
     assert_eq!(read(&mut plain).await, None);
 
-    // Without a certificate a request for TLS is no response.
+    // Without a certificate, a TLS request is a bad handshake.
     let (mut plain, _) = greeted(ServerOptions::default()).await;
     send(&mut plain, 1, &head(BASIC | TLS)).await;
     assert_eq!(code(&read(&mut plain).await.unwrap()), 1043);
@@ -138,7 +138,7 @@ fn no_bytes_in_place_of_a_handshake_stop_the_server() {
             if asks {
                 send(&mut stream, 1, &head(BASIC | TLS)).await;
             }
-            // The server may end the conversation at the first wrong byte.
+            // The server may close the connection at the first invalid byte.
             let _ = stream.write_all(&bytes).await;
             let _ = stream.shutdown().await;
             let mut rest = Vec::new();

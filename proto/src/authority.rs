@@ -1,5 +1,5 @@
-//! The authority of a cluster as somebody outside sees it: whether a port shows a certificate of it. For tools; processes of
-//! the cluster read theirs with [`tls`](crate::tls).
+//! Checks whether a port presents a certificate from a cluster's CA. For tools; cluster processes load their
+//! certificates with [`tls`](crate::tls).
 
 use crate::tls;
 use coffer_stdx::{Error, Result};
@@ -17,18 +17,18 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// How HTTP/2 begins, with settings that change nothing.
+/// The HTTP/2 client preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// Bytes before each frame of HTTP/2, where the type is among them, and that of settings.
+/// Size of an HTTP/2 frame header. The next two constants are the offset of its type byte and the SETTINGS type.
 const FRAME_HEADER: usize = 9;
 const TYPE_AT: usize = 3;
 const SETTINGS: u8 = 4;
 
-/// Certificates that are believed.
+/// A trusted certificate authority.
 #[derive(Clone)]
 pub struct Authority {
     connector: TlsConnector,
-    /// Judges certificates at any time; it asks for no name.
+    /// Verifies certificates at an arbitrary time, without checking host names.
     judge: Arc<dyn ClientCertVerifier>,
 }
 
@@ -38,22 +38,22 @@ impl std::fmt::Debug for Authority {
     }
 }
 
-/// Why there is no TLS with a port.
+/// Why a TLS handshake failed.
 #[derive(Debug)]
 pub enum Refused {
-    /// It shows a certificate that is not believed: of another authority, for another name, out of its time.
+    /// The certificate is not trusted: wrong authority, wrong name, or outside its validity period.
     Certificate(String),
-    /// It speaks something else, or ended the connection.
+    /// The peer uses another protocol or closed the connection.
     Other(String),
 }
 
 impl Authority {
-    /// Read the certificate of an authority, PEM.
+    /// Reads a CA certificate in PEM format.
     pub fn read(file: &Path) -> Result<Authority> {
         Authority::showing(file, None)
     }
 
-    /// The same for somebody who has a certificate and its key, which ports between processes ask for.
+    /// Like [`Authority::read`], with an optional client certificate and key, which gRPC ports require.
     pub fn showing(file: &Path, own: Option<(&Path, &Path)>) -> Result<Authority> {
         let (provider, roots) = (Arc::new(ring::default_provider()), Arc::new(tls::roots(file)?));
         let judge = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
@@ -73,12 +73,12 @@ impl Authority {
         Ok(Authority { connector: TlsConnector::from(Arc::new(config)), judge })
     }
 
-    /// Whether the certificate that a port showed is over so long from now.
+    /// Whether the peer's certificate expires within `limit`.
     pub fn ends_within(&self, greeted: &TlsStream<TcpStream>, limit: Duration) -> bool {
         greeted.get_ref().1.peer_certificates().is_some_and(|shown| self.end_within(shown, limit))
     }
 
-    /// The same of a certificate in a file, PEM.
+    /// Whether the certificate in a PEM file expires within `limit`.
     pub fn file_ends_within(&self, file: &Path, limit: Duration) -> Result<bool> {
         Ok(self.end_within(&tls::certificates(file)?, limit))
     }
@@ -91,7 +91,7 @@ impl Authority {
         matches!(judged, Err(rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })))
     }
 
-    /// TLS with the port of `host`, up to the first byte that is ours to send.
+    /// Performs the TLS handshake with `host` over the connection `port`.
     pub async fn greet(&self, host: &str, port: TcpStream) -> Result<TlsStream<TcpStream>, Refused> {
         let name = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(name).map_err(|error| Refused::Other(format!("host {host}: {error}")))?;
@@ -99,7 +99,8 @@ impl Authority {
     }
 }
 
-/// Whether a port for gRPC goes on after the greeting: TLS 1.3 tells only then that a certificate is not believed.
+/// Checks that a gRPC port answers the HTTP/2 preface. With TLS 1.3, a rejected client certificate shows only at this
+/// point.
 pub async fn goes_on(stream: &mut TlsStream<TcpStream>) -> io::Result<()> {
     stream.write_all(PREFACE).await?;
     stream.flush().await?;

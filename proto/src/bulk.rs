@@ -1,12 +1,12 @@
-//! gRPC streams whose messages carry bulk bytes, without copying these.
+//! Zero-copy gRPC streams for messages with bulk payloads.
 //!
-//! Generated clients and servers copy every payload into a buffer to send it, and out of another one when it has come. Here
-//! a message leaves in two pieces, everything else first and then its payload as it is, and the payload of a message that
-//! came is a slice of what the connection read. On the wire it is plain gRPC, which generated peers understand, and the
-//! other way round: protobuf takes the fields of a message in any order.
+//! Generated clients and servers copy every payload once to send it and once to receive it. Here a message is sent as
+//! two frames, the other fields first and then the payload unchanged, and a received payload is a slice of the
+//! connection's buffer. The wire format is plain gRPC and interoperates with generated code, because protobuf accepts
+//! fields in any order.
 //!
-//! Format: <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>. Each message has a flag (1 when compressed,
-//! which nobody asks for here) and its length in front; a stream of answers ends with a status in its trailers.
+//! Format: <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>. Each message is prefixed with a
+//! compression flag (never set here) and its length. A response stream ends with a status in its trailers.
 
 use crate::channel::MAX_MESSAGE_BYTES;
 use crate::v1;
@@ -26,17 +26,17 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use tower_service::Service;
 
-/// The call that reads an object through a broker.
+/// The gRPC path for reading an object through a broker.
 pub const READ: &str = "/coffer.v1.Objects/Read";
-/// The call that writes one.
+/// The gRPC path for writing an object through a broker.
 pub const WRITE: &str = "/coffer.v1.Objects/Write";
-/// Bytes in front of every message.
+/// Size of the gRPC message prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 
 /// A message that may carry a payload.
 pub trait Carrier: Message + Default + 'static {
-    /// Take the payload out: the number of its field, and its bytes.
+    /// Removes the payload, and returns its field number and bytes.
     fn take_payload(&mut self) -> Option<(u32, Bytes)> {
         None
     }
@@ -58,10 +58,10 @@ impl Carrier for v1::WriteObject {
 
 impl Carrier for v1::WriteAnswer {}
 
-/// Messages as they come; an error is the last item.
+/// A stream of messages, which ends after an error.
 pub type Messages<M> = BoxStream<'static, Result<M, Status>>;
 
-/// Call `path` ("/package.Service/Method") with these messages; the answers, once the first sign of them is there.
+/// Calls `path` ("/package.Service/Method") with `messages`. Returns the response stream once its headers arrive.
 pub async fn call<Q: Carrier, A: Message + Default + 'static>(
     mut channel: Channel,
     path: &'static str,
@@ -77,7 +77,7 @@ pub async fn call<Q: Carrier, A: Message + Default + 'static>(
     let failed = |error: tonic::transport::Error| Status::from_error(error.into());
     poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;
     let (head, body) = channel.call(request).await.map_err(failed)?.into_parts();
-    // An answer without messages has its status in front.
+    // A response without messages carries its status in the headers.
     let status = Status::from_header_map(&head.headers);
     if let Some(refused) = status.clone().filter(|status| status.code() != Code::Ok) {
         return Err(refused);
@@ -93,7 +93,7 @@ pub fn requests<M: Message + Default + 'static>(request: Request<Body>) -> Messa
     Incoming::new(request.into_body(), false).messages()
 }
 
-/// The answer to a request: messages and then the status, or the status at once.
+/// Builds a response: the messages followed by a status, or only the error status.
 pub fn answer<M: Carrier>(
     outcome: Result<impl Stream<Item = Result<M, Status>> + Send + Unpin + 'static, Status>,
 ) -> Response<Body> {
@@ -115,7 +115,7 @@ pub fn answer<M: Carrier>(
     response
 }
 
-/// The pieces of a message.
+/// Encodes a message as body frames: the prefix and other fields, then the payload.
 fn frames(mut message: impl Carrier) -> impl Iterator<Item = Frame<Bytes>> {
     let payload = message.take_payload();
     let rest = message.encode_to_vec();
@@ -123,9 +123,9 @@ fn frames(mut message: impl Carrier) -> impl Iterator<Item = Frame<Bytes>> {
     head.put_bytes(0, PREFIX_BYTES);
     head.put_slice(&rest);
     let payload = payload.map(|(field, payload)| {
-        // A key is the number of the field and 2 for "with its length in front" in one number.
+        // A protobuf tag combines the field number with wire type 2 (length-delimited).
         for number in [(field << 3 | 2) as usize, payload.len()] {
-            // It fails only where there is no room, and this grows.
+            // Encoding fails only on a full buffer, and `head` grows as needed.
             let _ = prost::encode_length_delimiter(number, &mut head);
         }
         payload
@@ -138,18 +138,17 @@ fn frames(mut message: impl Carrier) -> impl Iterator<Item = Frame<Bytes>> {
 
 fn last(status: &Status) -> Frame<Bytes> {
     let mut trailers = HeaderMap::new();
-    // The code is among them even when its text cannot be a header.
+    // The status code is added even if the message is not a valid header value.
     let _ = status.add_header(&mut trailers);
     Frame::trailers(trailers)
 }
 
-/// A body that becomes messages.
 struct Incoming {
     body: Body,
     read: SegmentedBuf<Bytes>,
-    /// Of the message that is coming, when its prefix is there.
+    /// The length of the current message, once its prefix has been read.
     length: Option<usize>,
-    /// Whether a status must still come. Requests have none.
+    /// Whether a trailing status is still expected. Requests have none.
     owes_status: bool,
 }
 
@@ -173,7 +172,7 @@ impl Incoming {
             }
             let frame = match self.body.frame().await {
                 Some(Ok(frame)) => frame,
-                // Whoever asks and goes away is not wrong: the request just ends there.
+                // A client that cancels is not an error; the request stream simply ends.
                 Some(Err(status)) if !self.owes_status && status.code() == Code::Cancelled => return Ok(None),
                 Some(Err(status)) => return Err(status),
                 None if self.owes_status || self.length.is_some() || self.read.has_remaining() => {
@@ -188,7 +187,7 @@ impl Incoming {
         }
     }
 
-    /// The next message, when all of it is there.
+    /// Decodes the next message if it has been received completely.
     fn take<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
         let length = match self.length {
             Some(length) => length,
@@ -239,7 +238,7 @@ mod tests {
     use tonic::codegen::BoxFuture;
     use tonic::server::NamedService;
 
-    /// So many chunks of a length that grows, then an error when the path asks for one.
+    /// Returns chunks of increasing size, followed by an error if the path asks for one.
     fn chunks(request: &ReadRequest) -> Messages<ReadChunk> {
         let chunk =
             |at: u64| Ok(ReadChunk { offset: at, crc32c: 7, data: vec![at as u8; at as usize * 70_001].into() });
@@ -247,7 +246,7 @@ mod tests {
         stream::iter((0..request.length).map(chunk).chain(error)).boxed()
     }
 
-    /// How many bytes came.
+    /// Responds with the number of bytes received.
     async fn count(mut messages: Messages<WriteObject>) -> Result<Messages<WriteAnswer>, Status> {
         let mut bytes = 0;
         while let Some(message) = messages.try_next().await? {
@@ -260,7 +259,7 @@ mod tests {
         Ok(stream::iter([Ok(WriteAnswer { kind: Some(done) })]).boxed())
     }
 
-    /// The service as this module speaks.
+    /// The test service, implemented with this module.
     #[derive(Clone)]
     struct Ours;
 
@@ -288,7 +287,7 @@ mod tests {
         }
     }
 
-    /// The same, as tonic speaks.
+    /// The test service, implemented with tonic's generated code.
     struct Generated;
 
     #[tonic::async_trait]
@@ -365,7 +364,7 @@ mod tests {
         }
     }
 
-    /// What becomes of a body of these bytes that just ends.
+    /// Decodes a body that consists of `bytes` and has no trailers.
     async fn read(bytes: Vec<u8>, owes_status: bool) -> Result<Vec<ReadChunk>, Status> {
         let frame = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from(bytes)))]);
         Incoming::new(Body::new(StreamBody::new(frame)), owes_status).messages().try_collect().await

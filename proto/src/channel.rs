@@ -1,7 +1,8 @@
-//! gRPC channels with the settings that make them fast and keep them honest.
+//! gRPC channels and servers, with tuned flow control, limits and keep-alives.
 //!
-//! Measured on two cores: 256 KiB to 1 MiB messages, an 8 MiB stream window, a 16 MiB connection window and 1 MiB frames
-//! move two to three times what the defaults do, and accepted sockets without TCP_NODELAY are five to twenty times slower.
+//! Measured on two cores: 256 KiB to 1 MiB messages, an 8 MiB stream window, a 16 MiB connection window and 1 MiB
+//! frames give two to three times the default throughput. Accepted sockets without TCP_NODELAY are 5 to 20 times
+//! slower.
 
 use crate::door::{self, Greeting, Io};
 use crate::secret::user_agent;
@@ -25,33 +26,31 @@ use tonic::transport::{Channel, Endpoint, Server};
 
 /// Payload bytes of one streamed message.
 pub const MESSAGE_BYTES: usize = 512 << 10;
-/// Largest object put by one message. Such messages are in a broker's memory before they are counted, at most as many for
-/// each connection as it has streams.
+/// The largest object that is put in a single message. A broker buffers such messages before admission, at most one per
+/// stream of each connection.
 pub const SMALL_OBJECT_BYTES: usize = 32 << 10;
-/// Largest message anybody accepts.
+/// The maximum accepted message size.
 pub const MAX_MESSAGE_BYTES: usize = 16 << 20;
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// What a scan may send before somebody reads it.
+/// Stream window for scans: the bytes that a scan may send before they are consumed.
 const SCAN_WINDOW_BYTES: u32 = 256 << 10;
-/// The most that HTTP/2 has: room for every scan that a connection may have, so that those nobody reads yet hold up no
-/// other. A join reads one side to its end before it looks at the other, whose scans are open all the time.
+/// Connection window for scans: the HTTP/2 maximum, so that unread scans never block others. A join reads one side
+/// completely while the other side's scans stay open.
 const SCANS_WINDOW_BYTES: u32 = (1 << 31) - 1;
 const FRAME_BYTES: u32 = 1 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Streams of one connection that may end in a reset, over its whole life: every put that is refused before its body was
-/// read is one, and connections live for days. The transport's own limit is 1,024.
+/// Maximum locally reset streams over a connection's lifetime. Every put rejected before its body is read causes one,
+/// and connections live for days. The transport's default is 1,024.
 const RESETS: usize = 1 << 20;
-/// Requests at a time on one connection.
 const MAX_STREAMS: u32 = 8_192;
-/// Headers of one request, all together.
 const MAX_HEADER_BYTES: u32 = 16 << 10;
-/// Requests that were given up before a server looked at them, on one connection. A frontend that was frozen finds hundreds
-/// of the leader's when it wakes; with the transport's own limit of 20 it would lose the connection just then.
+/// Maximum requests per connection that are reset before the server accepts them. A frontend that wakes from a pause
+/// finds hundreds from the leader, and the transport's default of 20 would close the connection.
 const RESETS_UNSEEN: usize = 4_096;
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same where much would have to be sent again.
+/// Keep-alive timeout for object transfers, which are expensive to repeat.
 const PATIENT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A lazily connecting channel to "host:port".
@@ -59,12 +58,12 @@ pub fn connect(address: &str) -> Result<Channel> {
     open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT)
 }
 
-/// The same, for bytes of objects: a peer that is silent for a while may go on with them.
+/// Like [`connect`], for object transfers. A longer keep-alive timeout lets them survive a briefly unresponsive peer.
 pub fn connect_patient(address: &str) -> Result<Channel> {
     open(address, STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, PATIENT_KEEP_ALIVE_TIMEOUT)
 }
 
-/// The same, for scans: streams of which many are open and only some are read.
+/// Like [`connect`], for scans, where many streams are open but only some are being read.
 pub fn connect_scans(address: &str) -> Result<Channel> {
     open(address, SCAN_WINDOW_BYTES, SCANS_WINDOW_BYTES, KEEP_ALIVE_TIMEOUT)
 }
@@ -102,7 +101,7 @@ pub struct Channels {
 }
 
 impl Channels {
-    /// Keeps at most so many; when there are more, all are opened anew.
+    /// Creates a cache of at most `most` channels, which is cleared when full.
     pub fn new(connect: fn(&str) -> Result<Channel>, most: usize) -> Channels {
         Channels { connect, most, open: Mutex::default() }
     }
@@ -125,13 +124,13 @@ impl Channels {
         Ok(channel)
     }
 
-    /// Open the next one to this address anew. What is on its way goes on.
+    /// Evicts the channel to `address`, so that the next call reconnects. Calls in flight continue.
     pub fn renew(&self, address: &str) {
         self.open().remove(address);
     }
 }
 
-/// Opens connections over TLS, with a certificate on both ends.
+/// A connector for mutual TLS.
 #[derive(Clone)]
 struct Secured(Arc<ClientConfig>);
 
@@ -144,7 +143,7 @@ impl Secured {
         let socket = TcpStream::connect((host.as_str(), port)).await?;
         socket.set_nodelay(true)?;
         let stream = TlsConnector::from(self.0).connect(name, socket).await;
-        // Who speaks no TLS hangs up.
+        // A peer without TLS closes the connection during the handshake.
         let text =
             |error| format!("TLS handshake: {error}; does that process have certificates of this cluster, in [tls]?");
         Ok(TokioIo::new(stream.map_err(|error| io::Error::new(error.kind(), text(error)))?))
@@ -165,7 +164,7 @@ impl tower_service::Service<Uri> for Secured {
     }
 }
 
-/// A server with the same settings; put [`guard`](crate::secret::guard) around its services.
+/// A server with the same settings as the channels. Wrap its services in [`guard`](crate::secret::guard).
 pub fn server() -> Server {
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -179,7 +178,7 @@ pub fn server() -> Server {
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
 }
 
-/// Accept on a bound listener: over TLS where the processes have certificates of the cluster.
+/// Accepts connections on `listener`, with TLS if the cluster uses certificates between processes.
 pub fn incoming(listener: tokio::net::TcpListener) -> impl Stream<Item = io::Result<Io>> {
     let greeting = tls::loaded().between.map_or(Greeting::Http2, |(accepting, _)| Greeting::Tls(accepting));
     ReceiverStream::new(door::open(listener, greeting)).map(Ok)

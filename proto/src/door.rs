@@ -1,8 +1,8 @@
-//! The door of a port: takes connections, as many as are good for the process, and lets in who greets as it must.
+//! A listener with connection limits and a handshake timeout.
 //!
-//! A greeting is the TLS handshake where the port speaks TLS, and the preface of HTTP/2 where gRPC is plain; both must be
-//! over in [`GREET_WITHIN`]. Each connection greets in a task of its own, so that a slow one holds up nobody. A stranger
-//! holds places at most: [`MAX_CONNECTIONS`] of the port, [`MAX_PER_ADDRESS`] from one [`origin`]. Nothing is durable here.
+//! The handshake is TLS on TLS ports and the HTTP/2 preface on plain gRPC ports, and must finish within
+//! [`HANDSHAKE_TIMEOUT`]. Each runs in its own task, so a slow client blocks no other. An unauthenticated client can
+//! only occupy connection slots: [`MAX_CONNECTIONS`] per port, and [`MAX_PER_ADDRESS`] per [`origin`].
 
 use bytes::{Buf, Bytes, BytesMut};
 use rustls::ServerConfig;
@@ -21,51 +21,46 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// Open connections of one port; more wait in the queue of the system.
+/// Maximum open connections per port. Further ones wait in the kernel's accept queue.
 pub const MAX_CONNECTIONS: usize = 4_096;
-/// Open connections of one port from one address (IPv6: one /64); more are closed at once.
+/// Maximum open connections per port from one address (IPv6: one /64). Further ones are closed immediately.
 pub const MAX_PER_ADDRESS: usize = 1_024;
-/// An address gets so many places while there are any, and beyond them no more than half as many as are left: it takes many
-/// addresses to take them all.
+/// Slots that one address may always use while any are free. Above this, an address may hold at most half as many slots
+/// as are free, so exhausting the port takes many addresses.
 const FEW: usize = 16;
-/// How long a client may take to greet.
+/// Timeout for a client's handshake.
 pub const GREET_WITHIN: Duration = Duration::from_secs(10);
-/// How long to wait when the system has no more sockets for us.
+/// Delay before retrying a failed accept, e.g. when file descriptors are exhausted.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
-/// Between complaints: strangers fill no logs.
+/// Minimum interval between warnings about rejected connections, so that clients cannot flood the log.
 pub const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
-/// Greeted connections that nobody has taken yet.
+/// Capacity of the queue of connections that have completed the handshake but are not served yet.
 const WAITING: usize = 16;
-/// After so long without a word the system asks whether the other machine is still there, [`PROBES`] times.
+/// Idle time before TCP keep-alive probes start.
 const PROBE_AFTER: Duration = Duration::from_secs(60);
-/// Between two questions.
 const PROBE_EVERY: Duration = Duration::from_secs(10);
-/// Questions without an answer after which the connection is broken.
+/// Unanswered keep-alive probes after which the connection is dropped.
 const PROBES: u32 = 4;
-/// What every HTTP/2 connection begins with.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The first byte of every TLS connection.
 const HANDSHAKE: u8 = 22;
-/// For who asks an HTTPS port without TLS, as people do when it was just switched on.
+/// The response to a plain HTTP request on an HTTPS port, which is common just after HTTPS is enabled.
 const WANTS_HTTPS: &str =
     "this port accepts only HTTPS: use https:// and the cluster's CA certificate (curl --cacert ca.pem)\n";
-/// Of a request without TLS so much is read before it is answered.
+/// Bytes of a plain HTTP request that are read before it is rejected.
 const PLAIN_BYTES: usize = 4 << 10;
 
-/// What a port expects of a client first.
 #[derive(Debug, Clone)]
 pub(crate) enum Greeting {
-    /// Nothing: HTTP/1 has limits of its own.
+    /// No handshake; the HTTP/1 server enforces its own limits.
     None,
-    /// The preface of HTTP/2.
     Http2,
-    /// A TLS handshake.
     Tls(Arc<ServerConfig>),
-    /// The same; who does not know that it speaks HTTPS is told.
+    /// A TLS handshake. Plain HTTP clients get an explanatory error response.
     Https(Arc<ServerConfig>),
 }
 
-/// A connection that was let in.
+/// An accepted connection that has completed its handshake.
 #[derive(Debug)]
 pub struct Io {
     stream: Stream,
@@ -75,19 +70,19 @@ pub struct Io {
 
 #[derive(Debug)]
 enum Stream {
-    /// With what was read of it already.
+    /// A plain socket, with the bytes already read from it.
     Plain(Bytes, TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
 impl Io {
-    /// Who is at the other end.
+    /// The peer's address.
     pub fn peer(&self) -> SocketAddr {
         self.peer
     }
 }
 
-/// Take connections until the receiver is dropped.
+/// Accepts connections until the returned receiver is dropped.
 pub(crate) fn open(listener: TcpListener, greeting: Greeting) -> mpsc::Receiver<Io> {
     let (sender, receiver) = mpsc::channel(WAITING);
     tokio::spawn(accept(listener, greeting, sender));
@@ -106,9 +101,9 @@ async fn accept(listener: TcpListener, greeting: Greeting, sender: mpsc::Sender<
                 let (greeting, sender, strangers) = (greeting.clone(), sender.clone(), strangers.clone());
                 tokio::spawn(async move {
                     match tokio::time::timeout(GREET_WITHIN, greet(socket, greeting)).await {
-                        // Nobody takes it when the service stops meanwhile.
+                        // Sending fails only if the service has stopped.
                         Ok(Ok(stream)) => drop(sender.send(Io { stream, peer, _place: place }).await),
-                        // Often a process of the cluster whose [tls] is another.
+                        // Often a cluster process with different [tls] settings.
                         Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData && strangers.are_due() => {
                             tracing::warn!(%peer, %error, "rejected a connection");
                         }
@@ -126,8 +121,8 @@ async fn accept(listener: TcpListener, greeting: Greeting, sender: mpsc::Sender<
     }
 }
 
-/// Set up a socket that was accepted: small messages wait for no acknowledgement, and a client that vanished without a word
-/// (its machine lost power, a firewall forgot it) gives its place back.
+/// Configures an accepted socket: TCP_NODELAY, and keep-alive so that a vanished client (power loss, dropped firewall
+/// state) frees its slot.
 pub fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES);
@@ -135,7 +130,7 @@ pub fn tune(socket: &TcpStream) -> io::Result<()> {
 }
 
 async fn greet(mut socket: TcpStream, greeting: Greeting) -> io::Result<Stream> {
-    // It works without, only not as well.
+    // The connection still works if tuning fails.
     let _ = tune(&socket);
     match greeting {
         Greeting::None => Ok(Stream::Plain(Bytes::new(), socket)),
@@ -155,9 +150,8 @@ async fn greet(mut socket: TcpStream, greeting: Greeting) -> io::Result<Stream> 
     }
 }
 
-/// Answer a request that came without TLS.
 async fn want_https(mut socket: TcpStream) -> io::Result<()> {
-    // What is not read when it is closed would take the answer along.
+    // Read the request first: closing with unread data resets the connection and discards the response.
     socket.read_buf(&mut BytesMut::with_capacity(PLAIN_BYTES)).await?;
     let head = "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\nContent-Length:";
     socket.write_all(format!("{head} {}\r\n\r\n{WANTS_HTTPS}", WANTS_HTTPS.len()).as_bytes()).await?;
@@ -180,7 +174,7 @@ async fn preface(socket: &mut TcpStream) -> io::Result<Bytes> {
     Ok(read.freeze())
 }
 
-/// Where limits per address see a client: IPv6 addresses of one /64 belong to one machine or house.
+/// The key for per-address limits. IPv6 addresses are grouped by /64, which belongs to one machine or site.
 pub fn origin(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((u128::from(address) & !u128::from(u64::MAX)).into()),
@@ -190,20 +184,19 @@ pub fn origin(address: IpAddr) -> IpAddr {
 
 type ByAddress = Arc<Mutex<HashMap<IpAddr, usize>>>;
 
-/// The places of a port.
 struct Places {
     all: Arc<Semaphore>,
     by_address: ByAddress,
-    /// Of those who have enough.
+    /// Throttles the warnings about addresses that exceed their limit.
     greedy: Complaints,
 }
 
-/// When it was last complained of somebody.
+/// Rate-limits a warning by recording when it was last logged.
 #[derive(Debug, Clone, Default)]
 struct Complaints(Arc<Mutex<Option<Instant>>>);
 
 impl Complaints {
-    /// Whether it is time for another one, which then counts as made.
+    /// Returns whether a warning may be logged now, and if so records it as logged.
     fn are_due(&self) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let due = last.is_none_or(|last| last.elapsed() >= COMPLAIN_EVERY);
@@ -222,7 +215,7 @@ impl Default for Places {
 }
 
 impl Places {
-    /// Wait for a place first, then for a client; `None` when its address has enough.
+    /// Waits for a free slot, then accepts a client. `None` if the client's address is at its limit.
     async fn next(&self, listener: &TcpListener) -> io::Result<Option<(TcpStream, SocketAddr, Place)>> {
         let permit = Arc::clone(&self.all).acquire_owned().await.map_err(io::Error::other)?;
         let (socket, peer) = listener.accept().await?;
@@ -245,7 +238,7 @@ impl Places {
     }
 }
 
-/// A place that is given back when the connection ends.
+/// A connection slot, released on drop.
 #[derive(Debug)]
 struct Place {
     address: IpAddr,
@@ -346,7 +339,7 @@ mod tests {
         for stranger in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"\0", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\r"] {
             let mut client = TcpStream::connect(address).await.unwrap();
             client.write_all(stranger).await.unwrap();
-            // Closed, with or without a reset.
+            // The server closes the connection, possibly with a reset.
             let mut rest = Vec::new();
             let _ = client.read_to_end(&mut rest).await;
             assert!(rest.is_empty(), "{stranger:?}");

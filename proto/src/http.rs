@@ -1,4 +1,4 @@
-//! HTTP ports: pages and loads, plain or over TLS, with bounded heads and bounded patience.
+//! The HTTP server for pages and loads, plain or over TLS, with header size limits and timeouts.
 
 use crate::door::{self, Greeting, Io};
 use crate::{secret, tls};
@@ -20,14 +20,14 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-/// Headers of one request.
+/// Maximum number of headers per request.
 const MAX_HEADERS: usize = 100;
-/// Bytes of the head of one request, and of what is read at a time.
+/// Maximum size of a request's headers, and of the read buffer.
 const MAX_HEAD_BYTES: usize = 256 << 10;
-/// How long the head of a request may take, the wait for the next request on a connection included.
+/// Timeout for reading a request's headers, including the idle time before it on a kept-alive connection.
 const HEAD_WITHIN: Duration = Duration::from_secs(60);
 
-/// Serve these routes until the shutdown begins and every request at hand is answered.
+/// Serves `routes` until shutdown begins and all requests in progress are answered.
 pub async fn serve(listener: TcpListener, routes: Router, shutdown: Shutdown) {
     let tls = tls::loaded();
     let greeting = tls.front.filter(|_| tls.https).map_or(Greeting::None, Greeting::Https);
@@ -71,9 +71,8 @@ async fn converse(io: Io, routes: Router, shutdown: Shutdown) {
     }
 }
 
-/// Pages of a backend or broker for whoever collects metrics: with the token of the cluster (`Authorization: Bearer`), or
-/// for everybody where the cluster has no secret, or where this request is `public`: the option `metrics_public` is set, or a
-/// user of the cluster asks.
+/// Middleware that requires the cluster's metrics token (`Authorization: Bearer`). No token is needed if the cluster
+/// has no secret, or if the request is `public`: `metrics_public` is set or a cluster user has logged in.
 pub async fn need_metrics_token(public: bool, request: Request, next: Next) -> Response {
     let given = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     if public || !secret::is_known() || secret::is_metrics_token(given) {

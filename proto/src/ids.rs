@@ -1,4 +1,4 @@
-//! Ids, one type per noun, so that a tablet is never taken for a table. All are unique within a cluster.
+//! Typed ids, so that a tablet id cannot be mistaken for a table id. All are unique within a cluster.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

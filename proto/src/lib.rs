@@ -1,5 +1,5 @@
-//! What the processes say to each other, and who may: generated messages, ids, error kinds on the wire, channels, the secret
-//! and the certificates of a cluster, and the doors of all ports.
+//! Communication between Coffer processes: generated messages, ids, error conversion, channels, listeners, the cluster
+//! secret and TLS.
 
 pub mod authority;
 pub mod bulk;

@@ -1,6 +1,6 @@
 //! The service through which frontends show and change the options of a backend or broker.
 //!
-//! What is changed is in memory only: a process that dies starts again with what its file says.
+//! Changes are kept in memory only; a restarted process uses its configuration file again.
 
 use crate::status::to_status;
 use crate::v1::options_server::{Options as Served, OptionsServer};
@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 type Follow<C> = dyn Fn(&C, &Changes) -> Result<()> + Send + Sync;
 
-/// The service over a configuration; `follow` hears of changes that are made.
+/// Creates the service for `config`. `follow` is called after each change.
 pub fn service<C: Options + Send + Sync + 'static>(
     config: Arc<C>,
     follow: impl Fn(&C, &Changes) -> Result<()> + Send + Sync + 'static,

@@ -1,15 +1,15 @@
-//! What frontend and backend have to agree on about scans: how one of a tablet can be taken up by another replica (the
-//! ranges of versions in which its rows come), and sets of keys that a join sends ahead.
+//! Scan conventions shared by frontend and backend: the version layout that lets another replica resume a scan, and the
+//! key sets that a join pushes down.
 
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 
-/// Key of the metadata of a scan's schema: the layout of the tablet, where the order of rows depends on it.
+/// Scan schema metadata key: the tablet's layout, present if the row order depends on it.
 pub const LAYOUT: &str = "coffer.layout";
-/// Key of the metadata of a scan's schema: there when the condition of the ticket was applied. A backend that is older
-/// than conditions would send all rows.
+/// Scan schema metadata key: present if the ticket's condition was applied. Older backends ignore conditions and send
+/// all rows.
 pub const CONDITION: &str = "coffer.condition";
-/// Key of the metadata of a scan's schema: present when the ticket's `after_version` was applied.
+/// Scan schema metadata key: present if the ticket's `after_version` was applied.
 pub const AFTER_VERSION: &str = "coffer.after_version";
 
 /// Ranges of versions as text: `2-7,8-8`.
@@ -17,34 +17,34 @@ pub fn format_layout(ranges: &[(u64, u64)]) -> String {
     ranges.iter().map(|(from, to)| format!("{from}-{to}")).collect::<Vec<_>>().join(",")
 }
 
-/// Read what [`format_layout`] made.
+/// Parses the output of [`format_layout`].
 pub fn parse_layout(text: &str) -> Result<Vec<(u64, u64)>> {
     let range = |part: &str| part.split_once('-').and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
     let ranges: Option<Vec<(u64, u64)>> = text.split(',').map(range).collect();
     ranges.ok_or_else(|| Error::invalid(format!("'{text}' is no layout of a tablet")))
 }
 
-/// Keys that one word of a sketch is meant for.
+/// Target number of keys per 64-bit word of a sketch.
 const KEYS_PER_WORD: usize = 4;
 const WORD_BYTES: usize = 8;
 
-/// A number as it stands in a sketch.
+/// Hashes a key for a [`KeySketch`].
 pub fn key_hash(value: i128) -> u64 {
-    // Both halves, then the mixing of SplitMix64.
+    // Fold the two halves, then apply the SplitMix64 finalizer.
     let mut hash = (value as u64) ^ ((value >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ (hash >> 31)
 }
 
-/// A set of numbers in two bytes for each: it knows all of them, and takes about one in a hundred others for one of them.
+/// A blocked Bloom filter with two bytes per key and a false positive rate of about 1%.
 #[derive(Debug, Clone)]
 pub struct KeySketch {
     words: Vec<u64>,
 }
 
 impl KeySketch {
-    /// Of at most `count` hashes.
+    /// Builds a sketch sized for `count` hashes.
     pub fn new(hashes: impl IntoIterator<Item = u64>, count: usize) -> KeySketch {
         let mut words = vec![0; count.div_ceil(KEYS_PER_WORD).max(1)];
         for hash in hashes {
@@ -54,18 +54,18 @@ impl KeySketch {
         KeySketch { words }
     }
 
-    /// Whether a hash may be one of the set.
+    /// Whether `hash` may be in the set.
     pub fn may_hold(&self, hash: u64) -> bool {
         let bits = bits(hash);
         self.words[place(hash, self.words.len())] & bits == bits
     }
 
-    /// For the wire.
+    /// Serializes the sketch.
     pub fn to_bytes(&self) -> Bytes {
         self.words.iter().flat_map(|word| word.to_le_bytes()).collect()
     }
 
-    /// From the wire.
+    /// Parses the output of [`KeySketch::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<KeySketch> {
         let words: Vec<u64> = bytes
             .chunks_exact(WORD_BYTES)
@@ -78,12 +78,12 @@ impl KeySketch {
     }
 }
 
-/// The word of a hash: its upper half decides.
+/// The word index for a hash, derived from its upper 32 bits.
 fn place(hash: u64, words: usize) -> usize {
     (((hash >> 32) * words as u64) >> 32) as usize
 }
 
-/// Four bits of a word, by the lower half.
+/// A mask of up to four bits, derived from the hash's lower 32 bits.
 fn bits(hash: u64) -> u64 {
     [0, 6, 12, 18].into_iter().fold(0, |bits, shift| bits | 1 << ((hash >> shift) & 63))
 }

@@ -1,13 +1,13 @@
-//! The secret that the processes of one cluster share, so that a stranger who reaches a port gets nothing.
+//! The shared cluster secret, which authenticates calls between processes.
 //!
-//! The secret itself never leaves the process. Two things are derived from it, which tell neither the secret nor each other: a
-//! token that every gRPC request carries in the one header that a channel sets by itself, the user agent; and a token that
-//! `/metrics` takes (`Authorization: Bearer`). Every service refuses requests without the first one before they are read. It proves who calls, it does not hide what is
-//! said: that takes TLS ([`tls`](crate::tls)).
+//! The secret itself never leaves the process. Two tokens are derived from it, and neither reveals the secret or the
+//! other. Every gRPC request carries the first in its user agent, the only header that a channel sets by itself, and
+//! services reject requests without it before reading them. `/metrics` accepts the second (`Authorization: Bearer`).
+//! The tokens authenticate but do not encrypt; that needs [`tls`](crate::tls).
 //!
-//! A process without a secret and without TLS between the processes listens on loopback only, unless the option
-//! `trust_network` says that the network keeps strangers out. With both, requests carry the token but those without one are
-//! served: so a running cluster gets a secret one process after the other.
+//! Without a secret or TLS between processes, a process may listen only on loopback unless `trust_network` is set. With
+//! both a secret and `trust_network`, it sends the token but also serves requests without one, so a running cluster can
+//! roll out a secret one process at a time.
 
 use coffer_stdx::{Error, Result};
 use std::net::IpAddr;
@@ -17,9 +17,8 @@ use std::sync::OnceLock;
 use tonic::service::{Interceptor, InterceptorLayer};
 use tonic::{Request, Status};
 
-/// Fewest and most characters of a secret.
+/// The allowed length of a secret, in characters.
 const LENGTH: std::ops::RangeInclusive<usize> = 32..=512;
-/// The longest secret file that is read, bytes.
 const MAX_FILE_BYTES: u64 = 4 << 10;
 const PREFIX: &str = "coffer/";
 const CALLS: &str = "coffer 2026-11 token of calls between processes";
@@ -27,7 +26,6 @@ const METRICS: &str = "coffer 2026-11 token of metrics pages";
 
 static KEYS: OnceLock<Keys> = OnceLock::new();
 
-/// What is derived from the secret.
 struct Keys {
     calls: String,
     metrics: String,
@@ -43,20 +41,21 @@ impl Keys {
     }
 }
 
-/// What a process is told about whom to trust.
+/// The options that determine which callers a process trusts.
 #[derive(Debug, Clone, Copy)]
 pub struct Trust<'a> {
     /// Option `cluster_secret_file`; empty: none.
     pub secret_file: &'a Path,
     /// Option `trust_network`.
     pub network: bool,
-    /// Whether the processes prove themselves with certificates.
+    /// Whether processes authenticate each other with certificates.
     pub certificates: bool,
     /// Where gRPC listens, "host:port".
     pub listen: &'a str,
 }
 
-/// Read the secret of this process, and refuse to serve everybody.
+/// Loads this process's secret. Fails if gRPC would be reachable from other machines without authentication or
+/// `trust_network`.
 pub fn establish(trust: Trust<'_>) -> Result<()> {
     if !trust.secret_file.as_os_str().is_empty() {
         return keep(read(trust.secret_file)?, trust.network);
@@ -73,18 +72,18 @@ pub fn establish(trust: Trust<'_>) -> Result<()> {
     )))
 }
 
-/// Read the secret from a file that only its owner may read, for calls of this process.
+/// Loads the secret for this process's outgoing calls. The file must be readable only by its owner.
 pub fn load(path: &Path) -> Result<()> {
     keep(read(path)?, false)
 }
 
-/// What `/metrics` of backends and brokers takes, of the secret in a file.
+/// Derives the `/metrics` token of backends and brokers from the secret in a file.
 pub fn metrics_token_of(path: &Path) -> Result<String> {
     Ok(Keys::of(&read(path)?, false).metrics)
 }
 
 fn keep(secret: String, lenient: bool) -> Result<()> {
-    // A second start in one process (tests) keeps the first.
+    // If tests initialise twice in one process, the first secret stays.
     let _ = KEYS.set(Keys::of(&secret, lenient));
     Ok(())
 }
@@ -103,7 +102,6 @@ fn read(path: &Path) -> Result<String> {
     checked(text.trim()).map_err(|error| Error::invalid(format!("cluster secret {shown}: {error}")))
 }
 
-/// What is to be done about a secret that cannot be read.
 fn unreadable(path: &Path, error: &std::io::Error) -> String {
     let shown = path.display();
     let advice = match error.kind() {
@@ -125,13 +123,13 @@ fn checked(text: &str) -> std::result::Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// Whether an address ("host:port") is this machine's own, which no other one reaches.
+/// Whether an address ("host:port") is loopback, and so unreachable from other machines.
 pub fn is_loopback(listen: &str) -> bool {
     let host = listen.rsplit_once(':').map_or(listen, |(host, _)| host).trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// What a channel says of itself.
+/// The user agent for channels, which carries the call token. `None` without a secret.
 pub(crate) fn user_agent() -> Option<String> {
     KEYS.get().map(|keys| format!("{PREFIX}{}", keys.calls))
 }
@@ -141,7 +139,7 @@ pub fn is_known() -> bool {
     KEYS.get().is_some()
 }
 
-/// Whether this `Authorization` header bears the metrics token of the cluster; without a secret none does.
+/// Whether an `Authorization` header carries the cluster's metrics token. Always false without a secret.
 pub fn is_metrics_token(authorization: Option<&str>) -> bool {
     KEYS.get().zip(authorization).is_some_and(|(keys, given)| bears(given, &keys.metrics))
 }
@@ -153,11 +151,11 @@ fn bears(authorization: &str, token: &str) -> bool {
     }
 }
 
-/// Refuses requests without the token of this process.
+/// An interceptor that rejects requests without the cluster's call token.
 #[derive(Debug, Clone, Copy)]
 pub struct Guard;
 
-/// To be put around every service of a server.
+/// The authentication layer, which must wrap every service of a server.
 pub fn guard() -> InterceptorLayer<Guard> {
     InterceptorLayer::new(Guard)
 }
@@ -179,7 +177,7 @@ fn carries(agent: &str, token: &str) -> bool {
     word.strip_prefix(PREFIX).is_some_and(|given| same(given, token))
 }
 
-/// Equality in a time that tells nothing: of hashes, which compare in constant time whatever their origin.
+/// Constant-time equality: compares BLAKE3 hashes, whose `==` runs in constant time.
 fn same(given: &str, wanted: &str) -> bool {
     blake3::hash(given.as_bytes()) == blake3::hash(wanted.as_bytes())
 }

@@ -1,5 +1,5 @@
-//! Our error kinds as gRPC statuses and back, one table. The exact kind travels in the status details as its name;
-//! the gRPC code is a courtesy to other tools and the fallback for errors that tonic itself makes.
+//! Converts errors to gRPC statuses and back. The exact kind travels by name in the status details. The gRPC code
+//! serves other tools, and is the fallback for errors that tonic itself generates.
 
 use crate::messages::CATALOG_NOT_READY;
 use crate::v1::WireError;
@@ -8,7 +8,8 @@ use coffer_stdx::{Error, ErrorKind};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-/// The metadata key of a [`Reason`]. It cannot go in the details, which release b35f628 compares whole with the kind names.
+/// The metadata key of a [`Reason`]. It cannot go in the details, because release b35f628 expects those to be exactly a
+/// kind name.
 const REASON_KEY: &str = "coffer-reason";
 
 /// The gRPC code of a kind.
@@ -41,17 +42,18 @@ fn kind_of(code: Code) -> ErrorKind {
         Code::ResourceExhausted => ErrorKind::Limit,
         Code::DataLoss => ErrorKind::Corrupt,
         Code::Ok | Code::Internal => ErrorKind::Bug,
-        // A connection that breaks in the middle of a call shows as Unknown or Cancelled ("h2 protocol error"). Another
-        // secret than ours (Unauthenticated) is a matter of configuration, often of a moment, and says nothing of rights.
+        // A connection that breaks during a call appears as Unknown or Cancelled ("h2 protocol error"). Unauthenticated
+        // means a mismatched secret: a configuration problem, often temporary, and unrelated to privileges.
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Unauthenticated => ErrorKind::Unavailable,
     }
 }
 
-/// Bytes of a status's message. It travels in a header, where a byte may take three; more than 16 KiB of headers end the
-/// connection, and with it the calls of everybody else.
+/// Maximum size of a status message. It travels percent-encoded in a header, at up to three bytes per byte, and headers
+/// above 16 KiB close the connection with all its other calls.
 const MAX_STATUS_BYTES: usize = 4 << 10;
 
-/// An error as a gRPC status. Of a very long message the middle is left out: what was done stands first, the cause last.
+/// Converts an error to a gRPC status. A long message loses its middle, which keeps the operation at the start and the
+/// cause at the end.
 pub fn to_status(error: &Error) -> Status {
     let mut message = error.message().to_owned();
     if message.len() > MAX_STATUS_BYTES {
@@ -66,16 +68,15 @@ pub fn to_status(error: &Error) -> Status {
     status
 }
 
-/// Whether a status tells that the transport failed, rather than that the peer answered: our errors carry their kind in
-/// the details. A peer that stops says so to its connections, and h2 calls a request that comes just then an internal
-/// error.
+/// Whether a status is a transport failure rather than a peer's response, which carries its kind in the details.
+/// Includes the internal error that h2 reports for a request that races with the peer's shutdown.
 pub fn is_transport(status: &Status) -> bool {
     let of_h2 = || status.code() == Code::Internal && status.message().starts_with("h2 protocol error");
     status.details().is_empty()
         && (matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled) || of_h2())
 }
 
-/// A gRPC status as an error. `peer` is who answered, or should have: "backend 10.0.0.1:9050".
+/// Converts a gRPC status to an error. `peer` names the remote side, e.g. "backend 10.0.0.1:9050".
 pub fn from_status(status: &Status, peer: &str) -> Error {
     let exact = std::str::from_utf8(status.details()).ok().and_then(ErrorKind::from_name);
     match exact {
@@ -91,8 +92,9 @@ pub fn from_status(status: &Status, peer: &str) -> Error {
     }
 }
 
-/// The reason of an error that carries no code: a status from release b35f628, or a [`WireError`]. That release matches the
-/// same phrases in our messages, so they must not be reworded while it can be a peer.
+/// Infers the reason from the message of an error without a reason code: a status from release b35f628, or a
+/// [`WireError`]. That release matches the same phrases in our messages, so they must not be reworded while it can be a
+/// peer.
 fn legacy_reason(kind: ErrorKind, message: &str) -> Option<Reason> {
     match kind {
         ErrorKind::Denied => message.contains("was dropped from cluster").then_some(Reason::FrontendDropped),
@@ -121,11 +123,11 @@ pub fn is_refused(status: &Status) -> bool {
     false
 }
 
-/// The details of a status that sends its reader elsewhere. Not the name of a kind, so that it reads as a
-/// [`ErrorKind::Limit`] where nobody knows it.
+/// The status details that tell a client to try another peer. Not a kind name, so clients that do not know it see
+/// [`ErrorKind::Limit`].
 const BUSY: &[u8] = b"BUSY";
 
-/// A peer has no memory for this request now; another may have some.
+/// The status for a request that this peer has no memory for now, so that the client tries another.
 pub fn busy(message: &str) -> Status {
     Status::with_details(Code::ResourceExhausted, message, BUSY.into())
 }
@@ -145,7 +147,7 @@ fn describe(status: &Status) -> String {
         }
         source = cause.source();
     }
-    // So HTTP/2 reads what a TLS port says to a caller without TLS.
+    // This is how HTTP/2 misreads a TLS port's response to a plaintext client.
     if text.contains("frame with invalid size") {
         text.push_str(
             "; the peer uses another protocol, perhaps TLS, for which this process has no certificates in [tls]",
@@ -154,12 +156,12 @@ fn describe(status: &Status) -> String {
     text
 }
 
-/// An error inside a message.
+/// Converts an error for embedding in a message.
 pub fn to_wire(error: &Error) -> WireError {
     WireError { kind: error.kind().name().to_owned(), message: error.message().to_owned() }
 }
 
-/// An error from inside a message; an unknown kind (a newer peer) is a [`ErrorKind::Bug`].
+/// Converts an embedded error back. An unknown kind, from a newer peer, becomes [`ErrorKind::Bug`].
 pub fn from_wire(error: &WireError) -> Error {
     let kind = ErrorKind::from_name(&error.kind).unwrap_or(ErrorKind::Bug);
     Error::new(kind, error.message.clone()).with_reason(legacy_reason(kind, &error.message))

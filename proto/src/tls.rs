@@ -1,9 +1,8 @@
-//! TLS: who this process is, and whom it believes. Read once at the start.
+//! This process's TLS certificate and trusted authority, loaded once at startup.
 //!
-//! With a certificate, the ports for people (MySQL, HTTP) can speak TLS. With the certificate authority of the cluster
-//! besides, processes speak TLS with each other and both sides show certificates of that authority: a stranger's connection
-//! ends in the handshake, before gRPC reads a byte. `cofferctl certs` makes all of these files. A new certificate is in
-//! force after a restart.
+//! With a certificate, the client-facing ports (MySQL, HTTP) can use TLS. With the cluster's CA as well, processes use
+//! mutual TLS, so an untrusted connection fails in the handshake before gRPC reads a byte. `cofferctl certs` creates
+//! all these files. A new certificate takes effect after a restart.
 
 use coffer_stdx::{Error, Result};
 use rustls::crypto::{CryptoProvider, ring};
@@ -16,7 +15,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// What HTTP/2 is called in a handshake.
+/// The ALPN name of HTTP/2.
 const H2: &[u8] = b"h2";
 const HTTP_1: &[u8] = b"http/1.1";
 
@@ -26,21 +25,20 @@ static TLS: OnceLock<Tls> = OnceLock::new();
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TlsConfig {
-    /// Certificate of the authority of the cluster, PEM. With it, gRPC between processes is TLS with certificates on both
-    /// sides. Default: none.
+    /// The cluster's CA certificate, PEM. If set, gRPC between processes uses mutual TLS. Default: none.
     pub ca_file: PathBuf,
-    /// Certificate of this process, with what leads to the authority, PEM. Default: none.
+    /// This process's certificate and any intermediate certificates, PEM. Default: none.
     pub cert_file: PathBuf,
-    /// Its key, PEM; only its owner may read it. Default: none.
+    /// The certificate's private key, PEM; only its owner may read it. Default: none.
     pub key_file: PathBuf,
-    /// Whether the HTTP port speaks HTTPS, and nothing else. Default false.
+    /// Whether the HTTP port serves only HTTPS. Default false.
     pub https: bool,
     /// Frontends: whether MySQL logins without TLS are refused. Default false: clients choose.
     pub mysql_required: bool,
 }
 
 impl TlsConfig {
-    /// Whether processes prove themselves to each other with certificates.
+    /// Whether processes authenticate each other with certificates.
     pub fn between_processes(&self) -> bool {
         !self.ca_file.as_os_str().is_empty()
     }
@@ -67,40 +65,39 @@ impl TlsConfig {
     }
 }
 
-/// What this process shows and believes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tls {
-    /// Accepts and opens connections between processes.
+    /// The server and client configurations for connections between processes.
     pub(crate) between: Option<(Arc<ServerConfig>, Arc<ClientConfig>)>,
-    /// For ports for people.
+    /// The server configuration for client-facing ports.
     pub(crate) front: Option<Arc<ServerConfig>>,
     pub(crate) https: bool,
 }
 
-/// Read the files, for the whole process.
+/// Loads the certificates for the whole process.
 pub fn load(config: &TlsConfig) -> Result<()> {
     let tls = read(config)?;
-    // A second start in one process (tests) keeps the first.
+    // If tests initialise twice in one process, the first configuration stays.
     let _ = TLS.set(tls);
     Ok(())
 }
 
-/// Refuse files that a process could not start with; for tools.
+/// Validates the files as a starting process would, without installing them. For tools.
 pub fn check(config: &TlsConfig) -> Result<()> {
     read(config).map(|_| ())
 }
 
-/// What was loaded; nothing before.
+/// The loaded configuration; empty before [`load`] is called.
 pub(crate) fn loaded() -> Tls {
     TLS.get().cloned().unwrap_or_default()
 }
 
-/// What the MySQL port shows, where there is a certificate.
+/// The TLS configuration for the MySQL port, if a certificate is set.
 pub fn mysql() -> Option<Arc<ServerConfig>> {
     loaded().front
 }
 
-/// `https` or `http`: what the HTTP ports of this process speak.
+/// The scheme of this process's HTTP ports: `https` or `http`.
 pub fn http_scheme() -> &'static str {
     if loaded().https { "https" } else { "http" }
 }

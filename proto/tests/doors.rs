@@ -1,5 +1,5 @@
-//! The gRPC door against strangers: no bytes stop the server, nothing is served without the cluster's token, and messages
-//! are bounded. One process has one secret, so these tests have a file, and with it a process, of their own.
+//! Tests a gRPC port against untrusted clients: arbitrary bytes cannot stop the server, every call needs the cluster
+//! token, and messages are bounded. The secret is process-wide, so these tests have their own binary.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -17,12 +17,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-/// How long an answer may take on a slow machine.
+/// Timeout for a response, generous enough for a slow machine.
 const SOON: Duration = Duration::from_secs(60);
 const SECRET: &str = "a-secret-of-this-test-and-of-nobody-else";
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Answers one kind of call with what it was asked.
+/// A mock service that implements a single call.
 struct Echo;
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -74,7 +74,7 @@ async fn server() -> SocketAddr {
     address
 }
 
-/// A call with a reason of so many bytes.
+/// Makes a call whose `reason` field has `bytes` bytes.
 async fn call(channel: Channel, bytes: usize) -> Result<(), Code> {
     let request = v1::AbortLoadRequest { transaction_id: 7, reason: "x".repeat(bytes) };
     FrontendClient::new(channel).abort_load(request).await.map(drop).map_err(|status| status.code())
@@ -84,7 +84,7 @@ async fn friend(address: SocketAddr) -> Result<(), Code> {
     call(channel::connect(&address.to_string()).unwrap(), 1).await
 }
 
-/// Say this and wait until the server closes or has answered.
+/// Sends `bytes` and waits until the server responds or closes the connection.
 async fn say(address: SocketAddr, bytes: &[u8]) {
     let mut client = TcpStream::connect(address).await.unwrap();
     let _ = client.write_all(bytes).await;
@@ -121,7 +121,7 @@ async fn messages_and_headers_are_bounded() {
     assert_eq!(friend(address).await, Ok(()));
 }
 
-/// Frames of HTTP/2, good ones and others.
+/// Random HTTP/2 frames, valid and invalid.
 fn garbage() -> impl Strategy<Value = Vec<u8>> {
     let frame = (proptest::collection::vec(any::<u8>(), 0..64), any::<u8>(), any::<u8>(), 0_u32..5).prop_map(
         |(payload, kind, flags, stream)| {

@@ -1,22 +1,23 @@
-//! What a backup looks like at rest, and the only code that writes or reads one. `FORMAT.md` beside this crate says the
-//! same in words, byte by byte, for people who want to read a repository without us.
+//! The repository format, and the only code that writes or reads it. `FORMAT.md` beside this crate specifies it byte by
+//! byte, for reading a repository without Coffer.
 //!
-//! - *blob*: the bytes of one file of a tablet, known by its BLAKE3;
-//! - *pack*: one object with one or more blobs ([`pack`]), written once under a random name, never changed;
+//! - *blob*: the bytes of one file of a tablet, identified by its BLAKE3;
+//! - *pack*: an immutable object with one or more blobs ([`pack`]), written under a random name;
 //! - *manifest part*: tablet -> rowsets -> files -> blob location, written by one backend ([`manifest`]);
 //! - *meta*: the catalog objects of a snapshot ([`meta`]);
 //! - *info*: the summary of a snapshot that names all its parts ([`info`]). **It is written last: a snapshot exists
-//!   exactly when its info does.** What exists without an info is a left-over.
+//!   exactly when its info does.** Objects without an info are leftovers.
 //!
-//! Crash anywhere before the info: packs, parts and meta of an unfinished job remain; [`Repository::delete_leftovers`]
-//! removes exactly those of one job, because every pack lies in a folder named after the job's random prefix.
-//! Crash after it: the snapshot is complete, and repeating any step changes nothing.
+//! A crash before the info is written leaves the packs, parts and meta of an unfinished job.
+//! [`Repository::delete_leftovers`] removes exactly those of one job, because every pack is in a folder named after the
+//! job's random prefix. After the info is written, the snapshot is complete, and repeating any step changes nothing.
 //!
-//! Every byte read back is checked: blobs against the BLAKE3 in the manifest, parts, meta and info against the BLAKE3 in
-//! their own name, pack trailers and `__repo_info` against one inside.
+//! Every byte read back is checked against a BLAKE3: for blobs it is in the manifest; for parts, meta and info in their
+//! own name; and for pack trailers and `__repo_info` inside the object.
 //!
-//! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `delete` | `verify`.
-//! The folders `format`, `read`, `protect`, `write` and `delete` are private; their public modules are exported here.
+//! Modules, bottom to top: `format` | `crypto` | `repository` | `read` | `protect` | `summary`, `write` | `delete` |
+//! `verify`. The folders `format`, `read`, `protect`, `write` and `delete` are private; their public modules are
+//! exported here.
 
 pub mod crypto;
 mod delete;
@@ -56,11 +57,11 @@ pub use write::base::{BaseIndex, BasePart};
 pub use write::body::{PackBody, PackFile};
 pub use write::global::NewGlobalSnapshot;
 
-/// The version of everything written here but snapshots that need [`SNAPSHOT_VERSION`]. Readers take this and older ones,
-/// and refuse newer ones by name.
+/// The base format version, used for everything that needs no newer one such as [`SNAPSHOT_VERSION`]. Readers reject a
+/// version that is newer than they support, and name it.
 pub const FORMAT_VERSION: u32 = 1;
-/// The version of the info and the meta of a snapshot with views, LIST partitions, tables of another model than
-/// DUPLICATE KEY, tables that had a DELETE or whose columns were changed. Others are written as [`FORMAT_VERSION`] says, so that older readers take them.
+/// The version of the info and meta of a snapshot with views, LIST partitions, or tables that are not DUPLICATE KEY,
+/// had a DELETE or had column changes. Other snapshots use [`FORMAT_VERSION`], so that older readers accept them.
 pub const SNAPSHOT_VERSION: u32 = 2;
 /// The version of a snapshot with a widened SUM column.
 const WIDENED_SUM_VERSION: u32 = 3;
@@ -68,12 +69,12 @@ const WIDENED_SUM_VERSION: u32 = 3;
 const GLOBAL_SNAPSHOT_VERSION: u32 = 4;
 /// The version of a snapshot with a PRIMARY KEY table, or a JSON, binary, nested, sequence or AUTO_INCREMENT column.
 const EXTENDED_SCHEMA_VERSION: u32 = 5;
-/// The newest snapshot version that this build reads.
+/// The newest snapshot format version that can be read.
 pub const NEWEST_SNAPSHOT_VERSION: u32 = EXTENDED_SCHEMA_VERSION;
 /// The version of `__repo_info` and the key objects of an encrypted repository.
 pub const ENCRYPTED_VERSION: u32 = 2;
 
-/// Refuse what a newer Coffer wrote; `newest` is what this one reads, `what` names the object.
+/// Rejects a format version above `newest`. `what` names the object in the error.
 fn check_version(found: u32, newest: u32, what: &str) -> coffer_stdx::Result<()> {
     if found == 0 {
         return Err(coffer_stdx::Error::corrupt(format!("{what}: format version 0 does not exist")));

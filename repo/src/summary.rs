@@ -18,15 +18,15 @@ pub struct SnapshotSummary {
     pub id: SnapshotId,
     /// The database's name when the snapshot was taken. Empty in a global snapshot.
     pub database: String,
-    /// Its properties at that time.
+    /// The database's properties when the snapshot was taken.
     pub database_properties: BTreeMap<String, String>,
     /// The database's id in its cluster.
     pub database_id: u64,
     /// The cluster that took it.
     pub cluster_id: String,
-    /// Milliseconds since 1970 UTC.
+    /// The backup time, in milliseconds since 1970 UTC.
     pub backup_time_ms: u64,
-    /// Whether it has rows.
+    /// Whether the snapshot includes data.
     pub content: Content,
     /// Whether an incremental backup was requested, even if there was nothing to reuse.
     pub incremental: bool,
@@ -86,7 +86,7 @@ impl Repository {
         self.with_holds_and_health(self.list_labels(labels).await?).await
     }
 
-    /// The snapshots of one label or of all, and what may be a snapshot or a hold but cannot be read.
+    /// The snapshots of one label or of all, and the unreadable entries that may be snapshots or holds.
     pub async fn overview(&self, label: Option<&str>) -> Result<(Vec<Listed>, Vec<Stray>)> {
         let census = match label {
             Some(label) => check_label(label).map(|()| self.census_of(label))?.await?,

@@ -69,7 +69,7 @@ async fn open(store: &Arc<dyn Store>, credential: &Credential) -> Result<Reposit
     Repository::open_with(store.clone(), NAME, credential).await
 }
 
-/// Both opening and creating fail with this text, and change nothing.
+/// Asserts that both opening and creating fail with the text `says`, and change nothing.
 async fn refused(store: &Arc<dyn Store>, credential: &Credential, says: &str) {
     let before = objects(&**store, "").await;
     let created = Repository::create_with(store.clone(), NAME, 1, credential).await.unwrap_err();

@@ -1,7 +1,8 @@
-//! Repositories of each format version, written once and kept: later releases must read them, and must write the same bytes
-//! for the same snapshots.
+//! Golden repositories for each format version. Later releases must read them, and must write the same bytes for the
+//! same snapshots.
 //!
-//! `cargo test -p coffer-repo --test golden -- --ignored` writes those that are missing, which only a new version may need.
+//! `cargo test -p coffer-repo --test golden -- --ignored` writes the missing ones, which only a new format version
+//! should need.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -27,7 +28,7 @@ use std::sync::Arc;
 const CREATED_MS: u64 = 1_649_433_000_000;
 
 fn golden(version: u32) -> PathBuf {
-    // Asked at run time: a cached test may run in another checkout than it was built in.
+    // Read at run time: a cached test binary may run in a different checkout from the one it was built in.
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join(format!("tests/data/v{version}"))
 }
 
@@ -35,8 +36,9 @@ fn store(dir: PathBuf) -> Arc<dyn Store> {
     Arc::new(LocalStore::open(&dir, &LocalAccess { roots: vec![dir.clone()], ..LocalAccess::default() }).unwrap())
 }
 
-/// What needs version 2: a view, a LIST, other models than DUPLICATE KEY, columns that were changed, DELETEs.
-/// Version 3 adds a widened SUM column, and version 5 PRIMARY KEY and the columns of [`extend`].
+/// Sample content for a format version. Version 2 adds a view, LIST partitioning, key models other than DUPLICATE KEY,
+/// altered columns and DELETEs. Version 3 adds a widened SUM column, and version 5 adds PRIMARY KEY and the columns of
+/// [`extend`].
 fn content(version: u32) -> (SnapshotMeta, Vec<DeleteRecord>) {
     let mut meta = SnapshotMeta { format: version, ..sample::meta() };
     let orders = &mut meta.tables[0];
@@ -191,7 +193,7 @@ fn snapshot(label: &str) -> SnapshotId {
     SnapshotId::new(label, "2022-04-09-00-00-00").unwrap()
 }
 
-/// The sample under a lease, a held incremental snapshot of it, and a third one whose drop was interrupted.
+/// Writes the sample under a lease, a held incremental snapshot of it, and a third snapshot whose drop was interrupted.
 async fn write_shared(store: Arc<dyn Store>) {
     write(1, store.clone()).await;
     let repository = Repository::open(store.clone(), "golden").await.unwrap();
@@ -260,7 +262,7 @@ async fn write_golden_files() {
         write_shared(store(golden_shared())).await;
     }
     for version in [1, 2, 3, 5] {
-        // What is kept is never written over: remove it first.
+        // Existing golden files are never overwritten; delete them first to regenerate them.
         if !golden(version).exists() {
             std::fs::create_dir_all(golden(version)).unwrap();
             write(version, store(golden(version))).await;

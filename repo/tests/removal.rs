@@ -1,4 +1,4 @@
-//! Dropping snapshots: what goes, what stays, and what a crash in the middle leaves.
+//! Dropping snapshots: which objects are deleted or kept, and recovery from a crash during a drop.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -13,7 +13,7 @@ use futures::TryStreamExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Long after the sample was taken.
+/// A time long after the sample snapshot was taken.
 const NOW_MS: u64 = 1_800_000_000_000;
 const REPO_INFO: &str = "__coffer_repository_r/__repo_info";
 
@@ -41,7 +41,7 @@ async fn remove(repository: &Repository, id: &SnapshotId) -> coffer_stdx::Result
     repository.remove_snapshot(id, NOW_MS, &|| Ok(())).await.map(|removed| removed.shared_packs)
 }
 
-/// A snapshot `other` whose one manifest part names the pack of the sample.
+/// Writes a snapshot `other` whose only manifest part references the sample's pack.
 async fn sharing(repository: &Repository, of: &SnapshotInfo, shared: Option<Vec<String>>) -> SnapshotId {
     let id = SnapshotId::new("other", "2023-01-01-00-00-00").unwrap();
     let mut writer = coffer_repo::ManifestWriter::new(Vec::new(), &id, 0).unwrap();
@@ -89,7 +89,7 @@ async fn it_may_die_before_any_call_and_dropping_again_ends_it() {
         let other = sharing(&repository, &info, Some(vec![info.pack_prefix.clone()])).await;
         let died = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&died);
-        // From some call on nothing works, as after kill -9. Opening takes one call.
+        // Fail every call after call `at`, as after kill -9. Opening the repository takes one call.
         let faulty = Faulty::new(Arc::clone(&store), move |call| {
             (call.number > at).then(|| {
                 seen.store(true, Ordering::SeqCst);
@@ -99,7 +99,7 @@ async fn it_may_die_before_any_call_and_dropping_again_ends_it() {
         let Ok(dying) = Repository::open(Arc::new(faulty), "r").await else { continue };
         let outcome = remove(&dying, &sample::id()).await;
         assert_eq!(outcome.is_err(), died.load(Ordering::SeqCst));
-        // Whole, or no snapshot at all; never one that looks complete and is not.
+        // The snapshot must be intact or absent, never damaged while it looks complete.
         match repository.read_info(&sample::id()).await {
             Ok(_) => sample::check(&repository).await.unwrap(),
             Err(error) => assert_eq!(error.kind(), ErrorKind::NotFound),
@@ -109,7 +109,7 @@ async fn it_may_die_before_any_call_and_dropping_again_ends_it() {
             assert!(again.is_ok() || again.unwrap_err().kind() == ErrorKind::NotFound, "after {at} calls");
         }
         assert!(!paths(&*store).await.iter().any(|path| path.contains("__ss_nightly-1")), "after {at} calls");
-        // The other snapshot still has all its packs, and the last of them goes with it.
+        // The other snapshot still has all its packs. Dropping it deletes the last one.
         let pack = repository.layout().pack(&sample::pack_id());
         assert!(paths(&*store).await.contains(&pack));
         assert_eq!(remove(&repository, &other).await.unwrap(), 0);
@@ -127,7 +127,7 @@ async fn two_that_drop_a_snapshot_at_once_leave_nothing() {
         complete(&repository).await;
         let done = Arc::new(AtomicBool::new(false));
         let (seen, other) = (Arc::clone(&done), repository.clone());
-        // Before one call of the first the second does all of its work.
+        // The second drop runs to completion just before one call of the first.
         let racing = Faulty::new(Arc::clone(&store), move |call| {
             if call.number > at && !seen.swap(true, Ordering::SeqCst) {
                 let work = async { remove(&other, &sample::id()).await };
@@ -135,7 +135,7 @@ async fn two_that_drop_a_snapshot_at_once_leave_nothing() {
                     let run = || tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(work);
                     scope.spawn(run).join().unwrap()
                 });
-                // The first may have removed all before its last call.
+                // The first drop may have deleted everything before its last call.
                 assert!(outcome.err().is_none_or(|error| error.kind() == ErrorKind::NotFound), "after {at} calls");
             }
             None
@@ -143,7 +143,7 @@ async fn two_that_drop_a_snapshot_at_once_leave_nothing() {
         let Ok(first) = Repository::open(Arc::new(racing), "r").await else { panic!("after {at} calls") };
         match remove(&first, &sample::id()).await {
             Ok(_) => {}
-            // It looked after the other had ended.
+            // The first drop looked for the snapshot after the second had finished.
             Err(error) => assert_eq!(error.kind(), ErrorKind::NotFound, "after {at} calls: {error}"),
         }
         if !done.load(Ordering::SeqCst) {
@@ -155,7 +155,7 @@ async fn two_that_drop_a_snapshot_at_once_leave_nothing() {
 
 #[tokio::test]
 async fn packs_that_another_snapshot_names_stay_and_the_rest_of_the_folder_goes() {
-    // A writer that says what it shares, and one that does not know the field.
+    // Test a writer that records `shared_prefixes`, and one that does not know the field.
     for says in [true, false] {
         let (store, repository) = empty().await;
         let info = complete(&repository).await;
@@ -226,7 +226,7 @@ async fn what_a_running_backup_wrote_is_left_alone_until_no_job_can_run_any_more
     let dir = tempfile::tempdir().unwrap();
     sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
     let before = paths(&*store).await;
-    // 2022-04-08-15-52-29 and one day.
+    // One day after 2022-04-08-15-52-29.
     let error = repository.remove_snapshot(&sample::id(), 1_649_519_549_000, &|| Ok(())).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Conflict);
     assert_eq!(paths(&*store).await, before);
@@ -244,7 +244,7 @@ async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
         let meta = SnapshotMeta { pack_prefix: pack.prefix().to_string(), ..sample::meta() };
         let theirs = sample::write_with(&repository, dir.path(), pack, (&meta, &[])).await;
         let before = paths(&*store).await;
-        // A try that the info does not name goes too.
+        // A pack from an upload attempt that the info does not reference is deleted too.
         sample::write_all_but_info(&repository, dir.path(), PackId::random(sample::pack_id().prefix(), 1)).await;
         complete(&repository).await;
         if dies {
@@ -260,7 +260,7 @@ async fn another_cluster_with_the_same_label_and_second_loses_nothing() {
     }
 }
 
-/// Writes all but the info of a job with its own pack prefix.
+/// Writes a job's objects except its info, under a new pack prefix.
 async fn upload(repository: &Repository) -> (SnapshotInfo, SnapshotMeta) {
     let dir = tempfile::tempdir().unwrap();
     let pack = PackId::random(PackPrefix::random(), 0);

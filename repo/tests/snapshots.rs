@@ -1,5 +1,5 @@
-//! The life of repositories and snapshots, on a store in memory: create and attach, write in order, commit once, damage,
-//! races, and what a cancelled job leaves.
+//! Repository and snapshot lifecycle on an in-memory store: create, attach, write order, commit, damage, races, and
+//! cleanup after a cancelled job.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -130,7 +130,7 @@ async fn an_error_says_whether_the_storage_failed_or_what_was_to_be_written() {
         assert!(error.message().starts_with("read the bytes for '") && error.message().ends_with(&said), "{error}");
         let error = put(from_bytes("x"), Some(cause.clone())).await;
         assert!(error.message().starts_with("write '") && error.message().ends_with(&said), "{error}");
-        // The caller's own files are not to blame.
+        // The error kind must not suggest that the caller's own files are missing or corrupt.
         assert!(!matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt), "{error}");
     }
 }
@@ -159,7 +159,7 @@ async fn a_snapshot_exists_once_its_info_does() {
     assert_eq!(repository.snapshots().await.unwrap()[0].status, SnapshotStatus::Incomplete);
     assert_eq!(repository.read_info(&id).await.unwrap_err().kind(), ErrorKind::NotFound);
     let name = repository.write_info(&info).await.unwrap();
-    // A new leader writes it again: the same answer, also when its own clock or counts differ.
+    // A new leader repeats the commit and gets the same name, even if its clock or counts differ.
     assert_eq!(repository.write_info(&info).await.unwrap(), name);
     assert_eq!(repository.write_info(&SnapshotInfo { backup_time_ms: 1, ..info.clone() }).await.unwrap(), name);
     assert!(repository.label_exists(id.label()).await.unwrap());
@@ -204,7 +204,7 @@ async fn of_two_clusters_that_commit_one_label_at_once_at_most_one_stays() {
     let (store, repository) = repository().await;
     let dir = tempfile::tempdir().unwrap();
     let mine = sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
-    // The other cluster commits between our look and our write: it does so when we put our info.
+    // The other cluster commits between our listing and our write, triggered by the put of our info.
     let theirs = SnapshotInfo { pack_prefix: PackPrefix::random().to_string(), ..mine.clone() };
     let other = repository.clone();
     let raced = std::sync::Mutex::new(Some((other, theirs)));
@@ -219,7 +219,7 @@ async fn of_two_clusters_that_commit_one_label_at_once_at_most_one_stays() {
         None
     });
     let racing = Repository::open(Arc::new(faulty), "r").await.unwrap();
-    // The other may withdraw as well: only the next try tells.
+    // The other cluster might withdraw too, so only the retry returns a final error.
     assert_eq!(racing.write_info(&mine).await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_eq!(racing.write_info(&mine).await.unwrap_err().kind(), ErrorKind::AlreadyExists);
     let listed = repository.snapshots().await.unwrap();
@@ -232,7 +232,7 @@ async fn a_cancelled_job_leaves_nothing_and_takes_nothing_of_others() {
     let (store, repository) = repository().await;
     let kept = complete(&repository).await;
     let before = paths(&*store).await;
-    // Another job with the same label in the same second, which died after some packs, one of them unknown to anybody.
+    // Another job with the same label and timestamp crashed after writing some packs, one of them unreferenced.
     let dir = tempfile::tempdir().unwrap();
     let prefix = PackPrefix::random();
     sample::write_all_but_info(&repository, dir.path(), PackId::random(prefix, 3)).await;
@@ -243,7 +243,7 @@ async fn a_cancelled_job_leaves_nothing_and_takes_nothing_of_others() {
         assert_eq!(paths(&*store).await, before);
     }
     sample::check(&repository).await.unwrap();
-    // The job that was complete is cancelled after its info was written: all of it goes, the repository stays.
+    // The complete job is cancelled after its info was written. All its objects are deleted; the repository remains.
     let own: PackPrefix = kept.pack_prefix.parse().unwrap();
     repository.delete_leftovers(&sample::id(), &own, &sample::meta()).await.unwrap();
     assert_eq!(paths(&*store).await, ["__coffer_repository_r/__repo_info"]);
@@ -252,7 +252,7 @@ async fn a_cancelled_job_leaves_nothing_and_takes_nothing_of_others() {
 #[tokio::test]
 async fn a_cancelled_job_leaves_what_another_cluster_is_still_writing() {
     let (store, repository) = repository().await;
-    // Both have the label, in the same second; neither has an info.
+    // Both jobs have the same label and timestamp, and neither has written an info.
     let dir = tempfile::tempdir().unwrap();
     let theirs = sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
     let before = paths(&*store).await;
@@ -286,7 +286,7 @@ async fn every_flipped_bit_and_every_cut_of_any_object_is_seen() {
     whole(store).await.unwrap();
 }
 
-/// Open and read everything. In the header of a pack only the trailer's check sees a flip.
+/// Opens the repository and reads everything. Only the trailer check detects a bit flip in a pack header.
 async fn whole(store: Arc<dyn Store>) -> coffer_stdx::Result<()> {
     sample::check(&Repository::open(store, "r").await?).await
 }
@@ -314,7 +314,7 @@ async fn a_snapshot_of_a_newer_format_is_refused_by_its_version() {
         assert_eq!(error.kind(), ErrorKind::NotSupported, "{error}");
         assert!(error.message().contains(&format!("has repository format version {format}")), "{error}");
     };
-    // First an info that can be read, of a meta that cannot.
+    // First case: a readable info whose meta has a newer format.
     let readable = SnapshotInfo { format: 2, ..info.clone() };
     let name = repository.write_info(&readable).await.unwrap();
     let read = repository.read_info(&sample::id()).await.unwrap();

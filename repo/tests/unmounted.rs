@@ -1,4 +1,4 @@
-//! A file system that is unmounted and mounted again between any two calls: what is reported as done is done.
+//! Unmounts and remounts the file system between any two calls, and checks that no operation falsely reports success.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -26,7 +26,7 @@ async fn prepared(dir: &Path) -> (Arc<dyn Store>, Repository, SnapshotInfo) {
     (store, repository, info)
 }
 
-/// What was written to the bare mount point is lost by mounting.
+/// Simulates a mount or unmount. Mounting discards anything written to the bare mount point.
 fn set_mounted(dir: &Path, mounted: bool) {
     let (at, away) = (dir.join("at"), dir.join("away"));
     if mounted && away.exists() {
@@ -38,7 +38,7 @@ fn set_mounted(dir: &Path, mounted: bool) {
     }
 }
 
-/// The repository, unmounted during these calls; opening is the first.
+/// Opens the repository with its file system unmounted during the calls in `away`. Opening is call 1.
 async fn flickering(dir: &Path, store: Arc<dyn Store>, away: Range<u64>, writable: bool) -> Repository {
     let dir = dir.to_owned();
     let faulty = Faulty::new(store, move |call| {

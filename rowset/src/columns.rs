@@ -1,4 +1,4 @@
-//! The columns of a file compared with those of its table. Only footers are read.
+//! Compares a file's columns with its table's. Reads only footers.
 
 use crate::meta::DataFile;
 use crate::origin::Origin;
@@ -22,13 +22,13 @@ pub fn columns_of(origin: &dyn Origin, file: &DataFile) -> Result<Vec<String>> {
     Ok(schema_of(origin, file)?.fields().iter().map(|field| field.name().clone()).collect())
 }
 
-/// The position of a column in a file. A restored file may spell its name with other capitals.
+/// The position of a column in a file. Case-insensitive, because a restored file may capitalize the name differently.
 pub(crate) fn position(file: &FileSchema, table: &Schema, column: &str) -> Option<usize> {
     let stored = table.stored_name(column);
     file.fields().iter().position(|field| field.name().eq_ignore_ascii_case(stored))
 }
 
-/// One row with the value of a column in a file that lacks it. `Corrupt` unless the column was added to the table.
+/// A one-row array with the value to use for a column that a file lacks. `Corrupt` unless ALTER TABLE added the column.
 pub(crate) fn absent_value(table: &Schema, column: &Column) -> Result<ArrayRef> {
     let missing = || Error::corrupt(format!("it has no column '{}'", column.name));
     let Some(value) = &table.added(&column.name).ok_or_else(missing)?.value else {
@@ -59,15 +59,15 @@ pub fn has_wider_column(origin: &dyn Origin, file: &DataFile, table: &Schema) ->
 /// The columns of a merge.
 #[derive(Debug)]
 pub struct MergeColumns {
-    /// The table's columns that some input has.
+    /// The table's columns that at least one input has.
     pub read: Schema,
-    /// The same columns, each in the widest type that an input has.
+    /// The columns of `read`, each in the widest type that an input has.
     pub written: Schema,
 }
 
 impl MergeColumns {
-    /// A merged file gets no column and no type that came after its last version, because a backup that began before the
-    /// ALTER TABLE may still pick the file up, on any replica, and stores it under the earlier schema.
+    /// A merged file omits columns and type changes that are newer than its last version. A backup that began before
+    /// the ALTER TABLE may still pick up the file, on any replica, and store it under the earlier schema.
     pub fn new<'a>(
         origin: &dyn Origin,
         table: &Schema,
@@ -81,7 +81,7 @@ impl MergeColumns {
         let mut read = table.clone();
         read.columns.retain(|column| table.added(&column.name).is_none() || !types(column).is_empty());
         let mut written = read.clone();
-        // The caller merges sums in the type of their stage, and a sum may not fit a narrower one.
+        // SUM columns keep the type that the caller merges them in, because a sum may not fit a narrower one.
         for column in written.columns.iter_mut().filter(|column| column.aggregate != Some(Aggregate::Sum)) {
             let types = types(column);
             let narrow = Column { kind: column.kind.narrowest_for(&types), ..column.clone() };

@@ -1,5 +1,5 @@
-//! Which rows a scan wants: a tree of comparisons from its ticket. It is evaluated over batches with SQL's three values, and
-//! over the least and greatest values of a part of a file, which need not be read when it can hold no such row. Pure.
+//! Scan predicates: a tree of comparisons from the scan ticket. It is evaluated on batches with SQL's three-valued
+//! logic, and on min/max statistics to skip row groups that cannot match. Pure.
 
 use arrow::array::{
     Array, ArrayRef, ArrowPrimitiveType, AsArray, BooleanArray, Datum, Float32Array, Float64Array, PrimitiveArray,
@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// A condition on some columns of a table.
 #[derive(Debug)]
 pub struct Condition {
-    /// Those it reads, by position in the schema; the tree goes by their places here.
+    /// The columns that the condition reads, by schema position. Nodes refer to them by index in this list.
     columns: Vec<usize>,
     names: Vec<String>,
     root: Node,
@@ -38,7 +38,7 @@ enum Node {
     Not(Box<Node>),
     Value(usize, ScanOperator, Value),
     Column(usize, ScanOperator, usize),
-    /// Sorted.
+    /// An IN list; the values are sorted.
     List(usize, Vec<Value>),
     Like {
         column: usize,
@@ -52,7 +52,7 @@ enum Node {
 /// A literal.
 #[derive(Debug, Clone)]
 pub enum Value {
-    /// As Arrow keeps it.
+    /// An integer, decimal, date or time, in its Arrow representation.
     Whole(i128),
     /// FLOAT or DOUBLE.
     Real(f64),
@@ -60,44 +60,44 @@ pub enum Value {
     Text(String),
 }
 
-/// What is known of the values of a column in a part of a file.
+/// Statistics of a column in a part of a file.
 #[derive(Debug, Clone, Default)]
 pub struct Extent {
-    /// No value is below.
+    /// A lower bound of the values.
     pub least: Option<Value>,
-    /// No value is above.
+    /// An upper bound of the values.
     pub greatest: Option<Value>,
     /// The number of NULLs.
     pub nulls: Option<u64>,
-    /// With NULL.
+    /// Number of rows, including NULLs.
     pub rows: u64,
 }
 
 impl Condition {
-    /// Read the condition of a ticket; Invalid when it does not fit the schema.
+    /// Parse the condition of a ticket; fails with `Invalid` if it does not match the schema.
     pub fn new(wanted: &v1::ScanCondition, schema: &Schema) -> Result<Condition> {
         let mut condition = Condition { columns: Vec::new(), names: Vec::new(), root: Node::All(Vec::new()) };
         condition.root = condition.node(wanted, schema)?;
         Ok(condition)
     }
 
-    /// The columns it reads, by position in the schema.
+    /// The columns that the condition reads, by schema position.
     pub fn columns(&self) -> &[usize] {
         &self.columns
     }
 
-    /// Their names.
+    /// The names of the columns that the condition reads.
     pub fn names(&self) -> Vec<&str> {
         self.names.iter().map(String::as_str).collect()
     }
 
-    /// The rows it is true for. The arrays are those of [`Condition::columns`].
+    /// A mask of the matching rows. `columns` corresponds to [`Condition::columns`].
     pub fn choose(&self, columns: &[ArrayRef], rows: usize) -> Result<BooleanArray, ArrowError> {
         let chosen = self.root.evaluate(columns, rows)?;
         Ok(if chosen.null_count() > 0 { prep_null_mask_filter(&chosen) } else { chosen })
     }
 
-    /// Whether it may be true for a row of a part of a file. The extents are those of [`Condition::columns`].
+    /// Whether any row in a part of a file can match. `extents` corresponds to [`Condition::columns`].
     pub fn may_hold(&self, extents: &[Extent]) -> bool {
         self.root.may_hold(extents)
     }
@@ -191,7 +191,7 @@ impl Node {
             Node::Keys(column, keys) => {
                 let column = &columns[*column];
                 let found = numbers(column, |number| keys.may_hold(key_hash(number)))?;
-                // NULL may be wanted by the join that asks.
+                // Keep NULLs: the join that sent this filter may need them.
                 Ok(BooleanArray::from(match column.nulls() {
                     Some(nulls) => &found | &!nulls.inner(),
                     None => found,
@@ -225,7 +225,7 @@ fn fold(
     let Some((first, others)) = nodes.split_first() else { return Ok(BooleanArray::from(vec![empty; rows])) };
     let mut all = first.evaluate(columns, rows)?;
     for node in others {
-        // Nothing can change any more.
+        // Short-circuit: the remaining nodes cannot change the result.
         if all.null_count() == 0 && all.true_count() == if empty { 0 } else { rows } {
             break;
         }
@@ -234,7 +234,7 @@ fn fold(
     Ok(all)
 }
 
-/// Decimals as they are in whole: only those columns that are also sent on may have been read with half their bytes.
+/// Widen 64-bit decimals to 128 bits. Only columns that are also in the scan's output may have been read as 64-bit.
 fn widened(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     match column.data_type() {
         DataType::Decimal64(precision, scale) => cast(column, &DataType::Decimal128(*precision, *scale)),
@@ -254,7 +254,6 @@ fn compare(left: &ArrayRef, operator: ScanOperator, right: &dyn Datum) -> Result
     }
 }
 
-/// A literal as an array of one value.
 fn literal(value: &Value, kind: &DataType) -> Result<ArrayRef, ArrowError> {
     fn one<T>(value: i128, kind: &DataType) -> Result<ArrayRef, ArrowError>
     where
@@ -281,7 +280,7 @@ fn literal(value: &Value, kind: &DataType) -> Result<ArrayRef, ArrowError> {
     }
 }
 
-/// Whether values are in a sorted list; NULL is neither in it nor not.
+/// Test each value for membership in a sorted list; NULL yields NULL.
 fn one_of(column: &ArrayRef, values: &[Value]) -> Result<BooleanArray, ArrowError> {
     let found = if let Some(column) = column.as_string_opt::<i32>() {
         let order = |known: &Value, text: &str| match known {
@@ -301,7 +300,7 @@ fn one_of(column: &ArrayRef, values: &[Value]) -> Result<BooleanArray, ArrowErro
     Ok(BooleanArray::new(found, column.nulls().cloned()))
 }
 
-/// Which numbers of a column pass a test; of NULL it says nothing.
+/// Apply `test` to each number of a column. The result for NULL rows is unspecified.
 fn numbers(column: &ArrayRef, test: impl Fn(i128) -> bool) -> Result<BooleanBuffer, ArrowError> {
     fn pass<T: ArrowPrimitiveType<Native: Into<i128>>>(
         column: &ArrayRef,
@@ -326,7 +325,8 @@ fn numbers(column: &ArrayRef, test: impl Fn(i128) -> bool) -> Result<BooleanBuff
 }
 
 impl Extent {
-    /// Of a top-level column. A nested column spans several chunks, whose statistics say nothing about its values.
+    /// The statistics of a top-level column. A nested column has none: it spans several chunks, whose statistics do not
+    /// describe its values.
     pub fn of_root(group: &RowGroupMetaData, root: usize) -> Extent {
         let field = group.schema_descr().root_schema().get_fields().get(root);
         field.map_or_else(Extent::default, |field| Extent::of_named(group, field.name()))
@@ -338,7 +338,7 @@ impl Extent {
         group.columns().iter().find(is_it).map_or_else(Extent::default, Extent::of)
     }
 
-    /// Of a column in one row group of a file.
+    /// The statistics of one column chunk.
     pub fn of(chunk: &ColumnChunkMetaData) -> Extent {
         let Some(statistics) = chunk.statistics() else { return Extent::default() };
         let whole = |least: Option<i128>, greatest: Option<i128>| (least.map(Value::Whole), greatest.map(Value::Whole));
@@ -348,7 +348,7 @@ impl Extent {
             Statistics::Int32(of) => whole(of.min_opt().map(|v| i128::from(*v)), of.max_opt().map(|v| i128::from(*v))),
             Statistics::Int64(of) => whole(of.min_opt().map(|v| i128::from(*v)), of.max_opt().map(|v| i128::from(*v))),
             Statistics::ByteArray(_) => (text(statistics.min_bytes_opt()), text(statistics.max_bytes_opt())),
-            // Long decimals and floating point: not worth their special cases.
+            // Wide decimals and floats are not worth their special cases.
             _ => (None, None),
         };
         Extent {
@@ -359,13 +359,13 @@ impl Extent {
         }
     }
 
-    /// Of both parts together.
+    /// Combine the statistics of two parts.
     pub fn with(self, other: Extent) -> Extent {
         let end = |a: Option<Value>, b: Option<Value>, wanted: Ordering| {
             let (a, b) = (a?, b?);
             Some(if b.order(&a)? == wanted { b } else { a })
         };
-        // A part of nothing but NULL has no ends, and moves none.
+        // An all-NULL part has no bounds and does not change the other part's.
         let (one, two) = (self.is_null(), other.is_null());
         let nulls = self.nulls.zip(other.nulls).map(|(a, b)| a + b);
         let (least, greatest) = match (one, two) {
@@ -381,7 +381,7 @@ impl Extent {
     }
 
     fn may_hold(&self, operator: ScanOperator, value: &Value) -> bool {
-        // What cannot be compared may be there.
+        // If a bound is missing or not comparable, assume that a row may match.
         let order = |end: &Option<Value>| end.as_ref().and_then(|end| end.order(value));
         let (least, greatest) = (order(&self.least), order(&self.greatest));
         let (above, below) = (least == Some(Ordering::Greater), greatest == Some(Ordering::Less));
@@ -432,7 +432,7 @@ mod tests {
         one(Kind::IsNull(column.to_owned()))
     }
 
-    /// The ids it is true for, of 1 to 5 with the names a to d and NULL, and NULL with the name f.
+    /// The matching ids from these rows: ids 1 to 5 with names a to d and NULL, and a NULL id with name f.
     fn chosen(wanted: ScanCondition) -> Vec<i32> {
         let condition = Condition::new(&wanted, &schema()).unwrap();
         let id: ArrayRef = Arc::new(Int32Array::from(vec![Some(1), Some(2), Some(3), Some(4), Some(5), None]));

@@ -3,16 +3,16 @@
 use coffer_table::Predicate;
 use serde::{Deserialize, Serialize};
 
-/// A DELETE: rows of rowsets that end before its version and match are gone.
+/// A DELETE. It removes the matching rows of rowsets that end before its version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deletion {
-    /// The version it made.
+    /// The version that the DELETE created.
     pub version: u64,
-    /// Which rows.
+    /// Selects the deleted rows.
     pub predicate: Predicate,
 }
 
-/// The rows of a run of versions.
+/// The rows of a range of versions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rowset {
     /// First version.
@@ -23,14 +23,14 @@ pub struct Rowset {
     pub rows: u64,
     /// Files, each sorted by the key columns; none for versions without rows.
     pub files: Vec<DataFile>,
-    /// Without files, but there were rows: DELETEs among its versions took them all. Only its last version is empty for
-    /// certain.
+    /// The rowset has no files because DELETEs within its range removed all its rows. Only its last version is known to
+    /// be empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub emptied: bool,
 }
 
 impl Rowset {
-    /// Whether none of its versions added a row, so that it can be cut at any of them.
+    /// Whether no version in the rowset added a row, so that it can be split at any version.
     pub fn is_vacant(&self) -> bool {
         self.files.is_empty() && !self.emptied
     }
@@ -41,9 +41,9 @@ impl Rowset {
 pub struct DataFile {
     /// Name in the tablet's directory.
     pub name: String,
-    /// Length.
+    /// Size in bytes.
     pub bytes: u64,
-    /// Rows.
+    /// Number of rows.
     pub rows: u64,
     /// BLAKE3 of the bytes, hexadecimal; computed while they were written.
     pub blake3: String,

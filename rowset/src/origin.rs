@@ -1,4 +1,4 @@
-//! Where the files of a tablet are opened.
+//! The trait through which a tablet's files are opened.
 
 use crate::meta::DataFile;
 use coffer_stdx::{Error, Result};

@@ -1,12 +1,12 @@
-//! The rows of a tablet, in an order that does not depend on which replica is asked.
+//! Reads a tablet's rows in an order that is the same on every replica.
 //!
-//! AGGREGATE and UNIQUE KEY: all files are merged, in the order of the keys. DUPLICATE KEY: file after file. There the
-//! order depends on how far the rowsets have been merged by compaction, so a read that is to go on where one of another
-//! replica stopped names the ranges of versions that one had. A range that is one rowset here is read file after file; one
-//! that is still several is merged, which is what compaction would have made of it.
+//! AGGREGATE and UNIQUE KEY tables merge all files in key order. DUPLICATE KEY tables are read file by file, so their
+//! order depends on how far compaction has got. A read that resumes another replica's therefore names that replica's
+//! version ranges. A range that is one rowset here is read file by file; one that is still several is merged, as
+//! compaction would have done.
 //!
-//! Only the columns that are wanted are read; for a merge also the key. Rows that do not meet the condition of a scan are
-//! left out as they are read where nothing is merged, else afterwards: a merge needs all rows of a key.
+//! Only the requested columns are read, plus the key for a merge. Without a merge, the scan's condition is applied
+//! while reading; otherwise afterwards, because a merge needs all rows of a key.
 
 use crate::condition::Condition;
 use crate::limits::MERGE_BYTES;
@@ -28,10 +28,10 @@ use std::sync::Arc;
 /// First and last version of a rowset.
 pub type Range = (u64, u64);
 
-/// Bytes of a batch of a read that merges nothing, about.
+/// Approximate batch size in bytes for a read without a merge.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// Rows being read.
+/// An iterator over a tablet's rows, in batches.
 #[derive(Debug)]
 pub struct RowReader {
     plan: ReadPlan,
@@ -39,22 +39,20 @@ pub struct RowReader {
     open: Option<Open>,
 }
 
-/// What is wanted.
+/// The columns, condition and limit of a read.
 #[derive(Debug, Clone)]
 pub struct ReadPlan {
     origin: Arc<dyn Origin>,
     table: Arc<Schema>,
-    /// What comes out.
     wanted: SchemaRef,
-    /// The columns of a merge, and where the wanted ones are among them.
+    /// The columns of a merge; `positions` locates the output columns among them.
     shape: Shape,
     positions: Vec<usize>,
     sums: Option<Arc<WidenedSums>>,
-    /// Which rows are wanted, and where the columns that tell are.
+    /// The scan's condition, and the positions of its columns in a merged batch.
     condition: Option<(Arc<Condition>, Vec<usize>)>,
-    /// DELETEs by version.
+    /// Each DELETE's version and filter.
     deletes: Vec<(u64, Arc<Filter>)>,
-    /// Rows wanted at most.
     rows: Option<usize>,
 }
 
@@ -74,7 +72,7 @@ enum Open {
 }
 
 impl ReadPlan {
-    /// Columns of a tablet by position in its schema, in output order; may be none.
+    /// Plan a read of `columns`, given as schema positions in output order; the list may be empty.
     pub fn new(
         origin: Arc<dyn Origin>,
         (schema, deletes): (&Schema, &[Deletion]),
@@ -103,19 +101,19 @@ impl ReadPlan {
         Ok(ReadPlan { origin, table, wanted, shape, positions, sums, condition, deletes, rows: None })
     }
 
-    /// With a limit.
+    /// Limit the number of rows read.
     pub fn limited(self, rows: Option<usize>) -> ReadPlan {
         ReadPlan { rows, ..self }
     }
 
-    /// Read all rowsets of the tablet, as if they were these ranges.
+    /// Read all rowsets of the tablet, as if they were compacted into `ranges`.
     pub fn read(self, rowsets: &[Rowset], ranges: Option<&[Range]>) -> RowReader {
         let parts = parts(&self.table, rowsets, ranges);
         RowReader { plan: self, parts, open: None }
     }
 
-    /// Merge these rowsets for good: whole rows in the order of the keys, without what DELETEs among them take. Later
-    /// DELETEs are left to reads, so that what comes out depends on its versions alone.
+    /// Merge rowsets for rewriting: complete rows in key order, with the DELETEs within their versions applied. Later
+    /// DELETEs are left to reads, so that the output depends only on its version range.
     pub fn merge(mut self, rowsets: &[Rowset]) -> Result<RowReader> {
         let last = rowsets.last().map_or(0, |rowset| rowset.to);
         self.deletes.retain(|(version, _)| *version <= last);
@@ -135,7 +133,8 @@ impl ReadPlan {
         Merge::new(self.sums.as_ref().map_or(&self.shape, |sums| sums.shape()).clone(), runs)
     }
 
-    /// Whether a file is wanted as it is. Rows with equal keys were made one when it was written.
+    /// Whether a file can be read without filtering, because no later DELETE applies. Equal keys were merged when it
+    /// was written.
     fn is_plain(&self, last: u64) -> bool {
         !self.deletes.iter().any(|(version, _)| *version > last)
     }
@@ -153,7 +152,7 @@ impl ReadPlan {
         }
     }
 
-    /// The wanted rows and columns of a merged batch.
+    /// Apply the condition and the projection to a merged batch.
     fn project(&self, mut batch: RecordBatch) -> Result<RecordBatch> {
         if let Some(sums) = &self.sums {
             batch = sums.combine(&batch)?;

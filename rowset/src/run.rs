@@ -1,8 +1,8 @@
-//! One file of rows being read: some columns of it, batch by batch, of all rows or of those that meet a condition. Parts of
-//! the file that hold no such row are passed over, and of the others only the rows that are wanted become arrays.
+//! Reads selected columns of one data file in batches, optionally with a condition. Row groups that cannot match are
+//! skipped, and in the others only matching rows are decoded.
 //!
-//! Files have the columns that their table had when they were written. A column that came later is constant in them; one
-//! of another type is checked and converted as it is read. A condition on such a column is applied afterwards.
+//! A file has the columns that its table had when it was written. A column added later is read as a constant; a column
+//! of another type is checked and converted. A condition on such a column is applied after reading.
 
 use crate::columns::{absent_value, position};
 use crate::condition::{Condition, Extent};
@@ -29,25 +29,24 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::sync::Arc;
 
-/// Fewest rows of a batch, however long they are.
+/// Minimum rows per batch, however large the rows are.
 const MIN_BATCH_ROWS: usize = 64;
 
-/// How much is read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
-    /// Rows in all.
+    /// Maximum total rows.
     pub(crate) rows: Option<usize>,
-    /// Bytes of a batch, about.
+    /// Approximate bytes per batch.
     pub(crate) batch_bytes: usize,
 }
 
-/// A file, opened when the first batch is wanted.
+/// A reader of one file, which is opened when the first batch is requested.
 pub(crate) struct Run {
     origin: Arc<dyn Origin>,
     file: DataFile,
     table: Arc<Schema>,
     schema: SchemaRef,
-    /// What is left out; the key columns are the first ones then.
+    /// DELETE filters. If there are any, the key columns come first in `schema`.
     filters: Vec<Arc<Filter>>,
     sums: Option<Arc<WidenedSums>>,
     condition: Option<Arc<Condition>>,
@@ -56,45 +55,43 @@ pub(crate) struct Run {
     ended: bool,
 }
 
-/// A file, read one row group after the other.
+/// An open file, read one row group at a time.
 struct OpenFile {
     file: File,
     metadata: ArrowReaderMetadata,
-    /// Row groups left.
+    /// Row groups still to read.
     groups: VecDeque<usize>,
     reader: Option<ParquetRecordBatchReader>,
-    /// The columns that are read, and for each wanted one where it comes from.
+    /// The file columns to read; `sources` maps them to the output columns.
     mask: ProjectionMask,
     sources: Vec<Source>,
-    /// Which rows are wanted, and what tells.
+    /// The condition to apply while reading, and the file columns that it needs.
     condition: Option<(Arc<Condition>, Columns)>,
-    /// The same where the file's own columns do not tell: what does is the last of `sources`.
+    /// A condition that must be applied after conversion; its columns are the last entries of `sources`.
     late: Option<Late>,
     batch_rows: usize,
-    /// Rows wanted at most.
     rows: Option<usize>,
 }
 
-/// A condition on columns that the file has otherwise than the table.
+/// A condition on columns that the file lacks or stores in another type.
 struct Late {
     condition: Arc<Condition>,
     fields: Vec<Arc<Field>>,
 }
 
 enum Source {
-    /// Its position in what the reader gives.
+    /// The column's position in the reader's batches.
     File(usize),
-    /// The same, where the file has another type than this column of the table.
+    /// The column's position in the reader's batches, and the table column to convert it to.
     Converted(usize, Box<Column>),
     /// The file is older than the column: one value for all rows.
     Constant(ArrayRef),
 }
 
-/// Some columns of a file.
 #[derive(Debug, Clone)]
 struct Columns {
     mask: ProjectionMask,
-    /// For each its position in the file, and in what a reader gives.
+    /// Each column's position in the file; `positions` has its position in the reader's batches.
     roots: Vec<usize>,
     positions: Vec<usize>,
 }
@@ -106,7 +103,7 @@ impl std::fmt::Debug for Run {
 }
 
 impl Run {
-    /// The columns of `schema`, in its order. They are columns of `table`.
+    /// Read the columns of `schema`, in its order. They must be columns of `table`.
     pub(crate) fn new(
         origin: &Arc<dyn Origin>,
         file: DataFile,
@@ -127,17 +124,17 @@ impl Run {
         }
     }
 
-    /// Only rows that meet a condition.
+    /// Return only the rows that match `condition`.
     pub(crate) fn only(self, condition: Option<Arc<Condition>>) -> Run {
         Run { condition, ..self }
     }
 
-    /// Leave out rows of files whose first columns are those of the key.
+    /// Omit the rows that these DELETE filters match. The key columns must come first in the schema.
     pub(crate) fn without(self, filters: Vec<Arc<Filter>>) -> Run {
         Run { filters, ..self }
     }
 
-    /// Splits widened SUM columns by stage, for a merge.
+    /// For a merge: split each widened SUM column into one column per type that it has had (see `WidenedSums`).
     pub(crate) fn splitting(self, sums: Option<Arc<WidenedSums>>) -> Run {
         Run { sums, ..self }
     }
@@ -151,7 +148,7 @@ impl Run {
                 self.open.insert(opened.context(|| format!("file {}", self.file.name))?)
             }
         };
-        // The reader does not keep the kind of an error: whether the bytes are to blame is found out by checking them.
+        // The Parquet reader loses the error kind, so `Origin::failed` rechecks the file for corruption.
         let next =
             open.next_batch().map_err(|error| Error::unavailable(format!("file {}: {error}", self.file.name)))?;
         let Some(batch) = next else { return Ok(None) };
@@ -194,7 +191,6 @@ impl Iterator for Run {
 }
 
 impl Source {
-    /// The values of a column in a batch of the file.
     fn read(&self, batch: &RecordBatch, field: &Field) -> Result<ArrayRef> {
         let values = match self {
             Source::File(at) => batch.column(*at).clone(),
@@ -313,7 +309,7 @@ impl OpenFile {
 }
 
 impl Columns {
-    /// By name. A restored tablet may have been written when a column was spelled with other capitals.
+    /// Look up columns by name, ignoring case: a restored file may capitalize a name differently.
     fn new(metadata: &ArrowReaderMetadata, names: &[&str]) -> Result<Columns> {
         let there = metadata.schema().fields();
         let root = |name: &&str| {
@@ -329,7 +325,7 @@ impl Columns {
     }
 }
 
-/// Whether a file has all columns of a condition, with the types that they have now.
+/// Whether a file has all columns of a condition in their current types.
 fn has_as_it_is(metadata: &ArrowReaderMetadata, table: &Schema, condition: &Condition) -> bool {
     let there = metadata.schema();
     condition.columns().iter().map(|column| &table.columns[*column]).all(|column| {
@@ -337,8 +333,8 @@ fn has_as_it_is(metadata: &ArrowReaderMetadata, table: &Schema, condition: &Cond
     })
 }
 
-/// The file's columns as they are to be read: decimals with 64 bits where the wanted schema has them so. The reader
-/// does not rescale, so the file must have the same digits.
+/// Reader metadata with 64-bit decimals wherever `wanted` has them. The reader does not rescale, so the file must have
+/// the same precision and scale.
 fn narrowed(metadata: ArrowReaderMetadata, wanted: &SchemaRef) -> Result<ArrowReaderMetadata> {
     let is_narrow = |field: &&Arc<Field>| matches!(field.data_type(), DataType::Decimal64(..));
     let narrow: Vec<&Arc<Field>> = wanted.fields().iter().filter(is_narrow).collect();

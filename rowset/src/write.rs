@@ -1,7 +1,8 @@
-//! Rows into immutable Parquet files: sorted by the key columns, zstd level 1, BLAKE3 computed as the bytes pass.
+//! Writes rows to immutable Parquet files: sorted by key, compressed with zstd level 1, and hashed with BLAKE3 while
+//! writing.
 //!
-//! A file is written once under a random name and never touched again. It counts only when a meta or a staging manifest
-//! names it, and whoever writes that file first makes this one durable.
+//! A file is written once under a random name and never modified. It is live only when a meta or staging manifest lists
+//! it; the writer of that list must make the data file durable first.
 
 use crate::limits::{PAGE_BYTES, ROW_GROUP_BYTES, ROW_GROUP_ROWS};
 use crate::meta::DataFile;
@@ -24,13 +25,12 @@ pub const ROWS_SUFFIX: &str = "parquet";
 
 const WRITE_BUFFER_BYTES: usize = 256 << 10;
 
-/// Sort rows and write them as one file in `dir`; where the schema says so, rows with equal keys become one. Not durable by
-/// itself.
+/// Sort rows and write them as one file in `dir`, merging equal keys if the key model requires it. Does not sync.
 pub fn write_file(dir: &Path, schema: &Schema, batches: &[RecordBatch]) -> Result<DataFile> {
     write_rows(dir, schema, batches.to_vec())
 }
 
-/// As [`write_file`], for batches that nobody else holds: their memory is free before the rows are sorted.
+/// Like [`write_file`], but takes ownership of the batches and frees them before sorting.
 pub fn write_rows(dir: &Path, schema: &Schema, batches: Vec<RecordBatch>) -> Result<DataFile> {
     let rows = concat_batches(&schema.arrow(), &batches).map_err(from_arrow)?;
     drop(batches);
@@ -40,7 +40,7 @@ pub fn write_rows(dir: &Path, schema: &Schema, batches: Vec<RecordBatch>) -> Res
     writer.finish()
 }
 
-/// Writes one file, batch by batch. Dropped before [`FileWriter::finish`], it leaves a file that no meta names.
+/// Writes one file, batch by batch. Dropping it before [`FileWriter::finish`] leaves an unreferenced file.
 pub struct FileWriter {
     name: String,
     path: PathBuf,
@@ -49,7 +49,7 @@ pub struct FileWriter {
 }
 
 impl FileWriter {
-    /// A new file in `dir`.
+    /// Create a file with a random name in `dir`.
     pub fn create(dir: &Path, schema: &Schema) -> Result<FileWriter> {
         let name = format!("{}.{ROWS_SUFFIX}", uuid::Uuid::new_v4().simple());
         let path = dir.join(&name);
@@ -63,7 +63,7 @@ impl FileWriter {
         Ok(FileWriter { name, path, writer, rows: 0 })
     }
 
-    /// Where it is.
+    /// The path of the file.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -73,7 +73,7 @@ impl FileWriter {
         self.writer.bytes_written() as u64
     }
 
-    /// More rows. Those of a tablet's file must be in key order.
+    /// Append rows. For a tablet's file they must be in key order.
     pub fn write(&mut self, batch: &RecordBatch) -> Result<()> {
         let mut write = || -> Result<()> {
             self.writer.write(batch).map_err(from_parquet)?;
@@ -86,7 +86,7 @@ impl FileWriter {
         write().context(|| format!("write rows to {}", self.path.display()))
     }
 
-    /// All rows were given.
+    /// Complete the file and return its metadata.
     pub fn finish(self) -> Result<DataFile> {
         let FileWriter { name, path, writer, rows } = self;
         let finish = || -> Result<DataFile> {
@@ -100,7 +100,7 @@ impl FileWriter {
 }
 
 fn properties() -> WriterProperties {
-    // Level 1 exists, so the default is never taken.
+    // Level 1 is valid, so the default is never used.
     let level = ZstdLevel::try_new(1).unwrap_or_default();
     WriterProperties::builder()
         .set_compression(Compression::ZSTD(level))
@@ -132,7 +132,7 @@ impl<W: Write> Write for Hashing<W> {
     }
 }
 
-/// A Parquet error as ours: I/O keeps its kind, everything else is Corrupt.
+/// Convert a Parquet error: I/O errors keep their kind, and all others become `Corrupt`.
 pub fn from_parquet(error: ParquetError) -> Error {
     match error {
         ParquetError::External(cause) => match cause.downcast::<std::io::Error>() {
@@ -143,7 +143,7 @@ pub fn from_parquet(error: ParquetError) -> Error {
     }
 }
 
-/// An Arrow error on batches that we made: a defect.
+/// Convert an Arrow error on batches that Coffer built, which indicates a bug.
 pub fn from_arrow(error: arrow::error::ArrowError) -> Error {
     Error::bug(format!("arrow: {error}"))
 }

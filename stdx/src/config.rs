@@ -9,7 +9,7 @@ pub fn load<T: DeserializeOwned>(path: &Path) -> Result<T> {
     let text = std::fs::read_to_string(path).context(|| format!("read config {}", path.display()))?;
     toml::from_str(&text).map_err(|error| {
         let text = error.to_string();
-        // What the parser makes of a word that begins with f or t.
+        // The parser reports an unquoted word that starts with f or t as an invalid boolean.
         let advice = if text.contains("invalid boolean") { "; text values need quotes: name = \"value\"" } else { "" };
         Error::invalid(format!("config {}: {}{advice}", path.display(), text.trim_end()))
     })

@@ -1,44 +1,44 @@
-//! One error type, few kinds. A kind is an instruction to the caller; retry, MySQL error number and gRPC status all
-//! derive from it (the last two in `coffer_proto::status` and `fe::mysql::errors`).
+//! The shared error type. Its kind tells the caller what to do, and determines retries, the gRPC status
+//! (`coffer_proto::status`) and the MySQL error number (`fe::mysql::errors`).
 //!
-//! An error text says what failed, on which object, why, and where it helps what to do. Causes are appended with
-//! [`Context::context`]; secrets never enter an error text.
+//! A message states what failed, on which object, why and, where helpful, what to do. Add context with
+//! [`Context::context`]. Messages never contain secrets.
 
 use std::fmt;
 
 /// `Result` with our [`Error`].
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What the caller should do. Closed: adding a kind means deciding its row in every table that matches on it.
+/// The class of an error, which tells the caller what to do. Exhaustive, so that every match must handle a new kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
-    /// Fix the request.
+    /// The request is invalid and must be corrected.
     Invalid,
-    /// The statement, property or format is known but Coffer does not do it.
+    /// The statement, property or format is recognised but not supported.
     NotSupported,
-    /// Choose another name; the object is not there.
+    /// The object does not exist.
     NotFound,
-    /// Choose another name; the object is there already.
+    /// The object already exists.
     AlreadyExists,
-    /// Use other credentials, or grant the privilege.
+    /// Access was denied: use other credentials, or grant the privilege.
     Denied,
-    /// Wait for, or cancel, what is in the way.
+    /// Another operation or state conflicts with the request: wait for it or cancel it.
     Conflict,
-    /// Go to the leader.
+    /// This node is not the leader: retry on the leader.
     NotLeader,
     /// Try again later: a peer is down, slow or unreachable.
     Unavailable,
-    /// The time given ran out.
+    /// The operation timed out.
     Timeout,
-    /// A limit is reached: slow down, or raise it.
+    /// A limit was reached: slow down, or raise the limit.
     Limit,
     /// No space left: free or add space.
     NoSpace,
-    /// Stop and keep the evidence: bytes are not what was written.
+    /// Stored bytes differ from what was written: stop and keep the evidence.
     Corrupt,
-    /// Stop quietly; somebody asked for it.
+    /// The operation was cancelled on request: stop quietly.
     Cancelled,
-    /// A defect in Coffer: file it.
+    /// A defect in Coffer, which should be reported.
     Bug,
 }
 
@@ -86,7 +86,7 @@ impl ErrorKind {
         ErrorKind::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// Whether the same request may succeed later without anybody changing it.
+    /// Whether an unchanged retry of the request may succeed later.
     pub fn is_transient(self) -> bool {
         match self {
             ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Limit | ErrorKind::NotLeader => true,
@@ -161,7 +161,7 @@ impl Reason {
     }
 }
 
-/// An error: its kind and one sentence for people.
+/// An error with a kind and a one-sentence, human-readable message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
@@ -177,8 +177,7 @@ impl Error {
         Error { kind, message: message.into(), number: 0, reason: None }
     }
 
-    /// The same error with a number that the protocol at the edge knows it by (a MySQL error number). The number stays
-    /// within the process; 0 means that the kind says all.
+    /// Attaches a MySQL error number, which is not sent to other processes. 0 derives it from the kind.
     pub fn numbered(mut self, number: u16) -> Error {
         self.number = number;
         self
@@ -189,7 +188,7 @@ impl Error {
         self.number
     }
 
-    /// The same error with a reason code, which survives [`Context::context`] and gRPC statuses.
+    /// Attaches a reason code, which survives [`Context::context`] and gRPC statuses.
     pub fn with_reason(mut self, reason: impl Into<Option<Reason>>) -> Error {
         self.reason = reason.into();
         self
@@ -200,12 +199,12 @@ impl Error {
         self.reason
     }
 
-    /// The kind.
+    /// The error's kind.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 
-    /// The sentence.
+    /// The human-readable message.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -262,7 +261,7 @@ impl From<std::io::Error> for Error {
     }
 }
 
-/// Adds what was being done to an error, keeping its kind.
+/// Adds the failed operation to an error's message, keeping its kind.
 pub trait Context<T> {
     /// Prefix the message with `doing()` and a colon.
     fn context<S: Into<String>>(self, doing: impl FnOnce() -> S) -> Result<T>;

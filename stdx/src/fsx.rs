@@ -1,12 +1,11 @@
-//! Durable file operations, all in one place.
+//! Durable file operations.
 //!
-//! The rules (POSIX leaves the directory entry of a new file undurable until the directory is synced; see fsync(2) and
-//! rename(2)): a file is durable when its bytes are synced *and* the directory that names it is synced. A rename within
-//! one file system is atomic, and durable when the target's directory is synced.
+//! Under POSIX a file is durable only when both its bytes *and* its directory are synced; see fsync(2) and rename(2). A
+//! rename within one file system is atomic, and durable once the target's directory is synced.
 //!
-//! One fsync costs about as much as thousands of hard links, so many small files are synced as a group:
-//! [`Batch`] writes them all under temporary names, syncs the file system once, renames them, and syncs once more.
-//! A crash at any point leaves either the old or the new content under each name, plus at most some `*.tmp`.
+//! One fsync costs about as much as thousands of hard links, so small files are synced in groups: [`Batch`] writes them
+//! under temporary names, syncs the file system, renames them, and syncs again. A crash at any point leaves the old or
+//! the new content under each name, and possibly some `*.tmp` files.
 
 use crate::error::{Context, Error, ErrorKind, Result};
 use crate::shared_sync::SharedSync;
@@ -18,7 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Suffix of files that are not yet in force; whoever opens a directory may remove them.
+/// The suffix of uncommitted temporary files. Code that opens a directory may remove them.
 pub const TMP_SUFFIX: &str = "tmp";
 
 /// Sync a directory, so that the names in it are durable.
@@ -26,7 +25,7 @@ pub fn sync_dir(dir: &Path) -> Result<()> {
     File::open(dir).and_then(|dir| dir.sync_all()).context(|| format!("sync directory {}", dir.display()))
 }
 
-/// Sync everything written so far on the file system that holds `path`. Those who ask at the same time share one sync.
+/// Syncs the file system that holds `path`. Concurrent callers share one sync.
 pub fn sync_filesystem(path: &Path) -> Result<()> {
     let file = File::open(path).context(|| format!("open {}", path.display()))?;
     let device = file.metadata().context(|| format!("look at {}", path.display()))?.dev();
@@ -37,7 +36,7 @@ pub fn sync_filesystem(path: &Path) -> Result<()> {
     })
 }
 
-/// Exactly `length` bytes of a file from `offset` on, in memory that nobody cleared before.
+/// Reads exactly `length` bytes at `offset`, without zeroing the buffer first.
 pub fn read_at(file: &File, offset: u64, length: usize) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(length);
     while bytes.len() < length {
@@ -48,20 +47,20 @@ pub fn read_at(file: &File, offset: u64, length: usize) -> std::io::Result<Vec<u
             Err(error) => return Err(error.into()),
         }
     }
-    // The allocator may have given more than was asked for.
+    // The buffer's capacity may exceed `length`, so more may have been read.
     bytes.truncate(length);
     Ok(bytes)
 }
 
-/// Have the kernel begin to write a range of a file to the disk, so that the sync at the end finds less to do. A hint.
+/// Hints the kernel to start writing back a range of a file, so that the final sync has less to do.
 pub fn begin_write_back(file: &File, offset: u64, bytes: u64) {
     if let Some(bytes) = std::num::NonZeroU64::new(bytes) {
-        // Dirty pages are sent on their way before they may be forgotten; who ignores the advice has them synced later.
+        // DONTNEED starts write-back of dirty pages. If the advice is ignored, the later sync writes them.
         let _ = rustix::fs::fadvise(file, offset, Some(bytes), rustix::fs::Advice::DontNeed);
     }
 }
 
-/// Those who sync a device. There are as many as there are disks.
+/// The shared sync state of a device. The map has one entry per disk.
 fn shared(device: u64) -> Arc<SharedSync> {
     static DEVICES: Mutex<BTreeMap<u64, Arc<SharedSync>>> = Mutex::new(BTreeMap::new());
     Arc::clone(DEVICES.lock().unwrap_or_else(PoisonError::into_inner).entry(device).or_default())
@@ -84,21 +83,20 @@ pub fn create_dir(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Replace `path` with `bytes`: the old content or the new, never a mix; durable.
+/// Atomically and durably replaces `path` with `bytes`.
 pub fn write_durably(path: &Path, bytes: &[u8]) -> Result<()> {
     let tmp = tmp_path(path);
     let mut file = File::create(&tmp).context(|| format!("create {}", tmp.display()))?;
     if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()) {
-        // On a full disk what is half written would take room; if it cannot go now, it is written over.
+        // Free the partial file's space. If removal fails, the next write overwrites it.
         let _ = fs::remove_file(&tmp);
         return Err(error).context(|| format!("write {}", tmp.display()));
     }
     rename_durably(&tmp, path)
 }
 
-/// [`write_durably`], also on a full disk: there the bytes go over those of the old file, which need no more room. A crash
-/// then may leave a mix of both. So it is for files that are damaged already, and for those of a few bytes, which disks write
-/// as one.
+/// Like [`write_durably`], but on a full disk overwrites the old file in place, where a crash may leave mixed content.
+/// Use it only for files that are already damaged, or small enough for one atomic disk write.
 pub fn write_at_any_cost(path: &Path, bytes: &[u8]) -> Result<()> {
     match write_durably(path, bytes) {
         Err(full) if full.kind() == ErrorKind::NoSpace => overwrite(path, bytes).map_err(|_| full),
@@ -113,7 +111,7 @@ fn overwrite(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     file.sync_all()
 }
 
-/// Add `bytes` to the end of a file, which is made when there is none; durable. A crash leaves all of them or a part.
+/// Durably appends `bytes` to a file, creating it if needed. A crash may leave a partial append.
 pub fn append_durably(path: &Path, bytes: &[u8]) -> Result<()> {
     let is_new = !path.try_exists().context(|| format!("look at {}", path.display()))?;
     let mut file =
@@ -135,7 +133,7 @@ pub fn rename(from: &Path, to: &Path) -> Result<()> {
     fs::rename(from, to).context(|| format!("rename {} to {}", from.display(), to.display()))
 }
 
-/// Hard-link `from` as `to`; a link that exists already is fine. Not durable by itself.
+/// Hard-links `from` as `to`; succeeds if `to` already exists. Does not sync.
 pub fn link(from: &Path, to: &Path) -> Result<()> {
     match fs::hard_link(from, to) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
@@ -143,7 +141,7 @@ pub fn link(from: &Path, to: &Path) -> Result<()> {
     }
 }
 
-/// Remove a file or a whole directory; missing is fine.
+/// Removes a file or a directory tree; succeeds if it is missing.
 pub fn remove(path: &Path) -> Result<()> {
     let removed = match fs::symlink_metadata(path) {
         Ok(meta) if meta.is_dir() => fs::remove_dir_all(path),
@@ -163,14 +161,14 @@ pub fn space(path: &Path) -> Result<(u64, u64)> {
     Ok((stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize))
 }
 
-/// Whether nothing can be written where `path` is, as this process sees it.
+/// Whether the file system that holds `path` is mounted read-only for this process.
 pub fn is_read_only(path: &Path) -> Result<bool> {
     let stat =
         rustix::fs::statvfs(path).map_err(std::io::Error::from).context(|| format!("statvfs {}", path.display()))?;
     Ok(stat.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY))
 }
 
-/// Many small files made durable together. One that does not commit removes the temporary files it wrote.
+/// Makes many small files durable together. Dropping an uncommitted batch removes its temporary files.
 #[derive(Debug, Default)]
 pub struct Batch {
     pending: Vec<(PathBuf, PathBuf)>,
@@ -180,7 +178,7 @@ pub struct Batch {
 impl Drop for Batch {
     fn drop(&mut self) {
         for tmp in &self.written {
-            // What cannot go now goes when somebody opens the directory.
+            // If removal fails, the file is cleaned up when its directory is next opened.
             let _ = fs::remove_file(tmp);
         }
     }
@@ -192,7 +190,7 @@ impl Batch {
         Batch::default()
     }
 
-    /// Write `bytes` under a temporary name; in force after [`Batch::commit`].
+    /// Writes `bytes` under a temporary name, which [`Batch::commit`] renames to `path`.
     pub fn write(&mut self, path: &Path, bytes: &[u8]) -> Result<()> {
         let tmp = tmp_path(path);
         self.written.push(tmp.clone());
@@ -206,8 +204,7 @@ impl Batch {
         self.pending.push((from.to_owned(), to.to_owned()));
     }
 
-    /// Sync what was written, give everything its name in the order added, sync again. `anchor` is any path on the
-    /// file system in question.
+    /// Syncs the files, renames them in the order added, and syncs again. `anchor` is any path on their file system.
     pub fn commit(mut self, anchor: &Path) -> Result<()> {
         if self.pending.is_empty() {
             return Ok(());
@@ -264,7 +261,7 @@ mod tests {
     fn on_a_full_disk_bytes_go_where_the_old_ones_are() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("meta");
-        // The temporary file takes no byte.
+        // Point the temporary file at /dev/full to simulate a full disk.
         let fill = || std::os::unix::fs::symlink("/dev/full", tmp_path(&path)).unwrap();
         fill();
         assert_eq!(write_at_any_cost(&path, b"one").unwrap_err().kind(), ErrorKind::NoSpace);

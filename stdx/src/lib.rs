@@ -1,7 +1,7 @@
-//! Tools that know nothing about Coffer's tables or backups: the error kinds every process shares, durable file
-//! operations, retry, shutdown, telemetry and values that never print.
+//! General utilities that are independent of Coffer's tables and backups: the shared error type, durable file
+//! operations, retries, shutdown, logging and redacted values.
 //!
-//! Nothing here imports anything of ours.
+//! This crate imports no other Coffer code.
 
 pub mod active;
 pub mod config;

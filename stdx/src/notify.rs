@@ -1,13 +1,12 @@
-//! Telling systemd how we are, where it asks (`Type=notify`, `WatchdogSec=`): ready, stopping, still alive, and what holds
-//! up the start.
+//! systemd notifications (`Type=notify`, `WatchdogSec=`): ready, stopping, watchdog pings and startup status.
 //!
-//! Outside of systemd the variables are not set and nothing happens.
+//! Outside systemd the variables are not set and these functions do nothing.
 
 use crate::shutdown::Shutdown;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
-/// Tell that the process serves, keep telling that it lives, and tell when it stops. Returns at once.
+/// Reports readiness, and spawns a task that pings the watchdog and reports the shutdown. Returns immediately.
 pub fn ready(shutdown: &Shutdown) {
     let Some(socket) = Socket::from_environment() else { return };
     socket.say("READY=1\nSTATUS=");
@@ -29,14 +28,14 @@ pub fn ready(shutdown: &Shutdown) {
     });
 }
 
-/// What `systemctl status` shows until the process serves.
+/// Sets the text that `systemctl status` shows until the process is ready.
 pub fn status(text: &str) {
     if let Some(socket) = Socket::from_environment() {
         socket.say(&format!("STATUS={}", text.replace('\n', " ")));
     }
 }
 
-/// Half of the time after which systemd loses patience.
+/// The watchdog ping interval: half of systemd's timeout.
 fn watchdog_period(microseconds: Option<&str>) -> Option<Duration> {
     let microseconds = microseconds?.parse::<u64>().ok().filter(|number| *number > 0)?;
     Some(Duration::from_micros(microseconds / 2))
@@ -52,7 +51,7 @@ impl Socket {
         Socket::at(&std::env::var("NOTIFY_SOCKET").ok()?)
     }
 
-    /// A path, or `@` and a name without a file.
+    /// Connects to a socket path, or to an abstract socket name that starts with `@`.
     fn at(address: &str) -> Option<Socket> {
         use std::os::linux::net::SocketAddrExt;
         use std::os::unix::net::SocketAddr;

@@ -1,7 +1,6 @@
-//! Options of a process as operators see them while it runs: what they are, what they mean, which may be changed, and the
-//! values that may change under those who use them. No I/O.
+//! Runtime options of a process: lists them for operators and changes the mutable ones while they are in use. No I/O.
 //!
-//! What is changed holds until the process stops; the configuration file is the operator's.
+//! Changes last until the process stops; the configuration file is never modified.
 
 use crate::secret::{MASK, is_secret_key};
 use crate::{Error, Result};
@@ -10,26 +9,26 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
-/// Options and their wanted values.
+/// New values by option name.
 pub type Changes = BTreeMap<String, String>;
 
-/// A number that may change while it is used.
+/// A numeric option that can be changed at run time.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Live(AtomicU64);
 
 impl Live {
-    /// With this value.
+    /// Creates the option with an initial value.
     pub fn new(value: u64) -> Live {
         Live(AtomicU64::new(value))
     }
 
-    /// The value now.
+    /// The current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// The value now, of an option that is checked to be small.
+    /// The current value, saturated to `u32`. For options that are validated to fit.
     pub fn get_u32(&self) -> u32 {
         u32::try_from(self.get()).unwrap_or(u32::MAX)
     }
@@ -41,18 +40,18 @@ impl Clone for Live {
     }
 }
 
-/// A switch that may change while it is used.
+/// A boolean option that can be changed at run time.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Flag(AtomicBool);
 
 impl Flag {
-    /// With this value.
+    /// Creates the option with an initial value.
     pub fn new(value: bool) -> Flag {
         Flag(AtomicBool::new(value))
     }
 
-    /// The value now.
+    /// The current value.
     pub fn get(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
@@ -64,18 +63,18 @@ impl Clone for Flag {
     }
 }
 
-/// A text that may change while it is used.
+/// A string option that can be changed at run time.
 #[derive(Debug, Default, Deserialize)]
 #[serde(from = "String")]
 pub struct Text(RwLock<String>);
 
 impl Text {
-    /// With this value.
+    /// Creates the option with an initial value.
     pub fn new(value: impl Into<String>) -> Text {
         Text(RwLock::new(value.into()))
     }
 
-    /// The value now.
+    /// The current value.
     pub fn get(&self) -> String {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -99,14 +98,14 @@ impl Serialize for Text {
     }
 }
 
-/// Where an option that may change is kept.
+/// A reference to a mutable option's value.
 #[derive(Debug, Clone, Copy)]
 pub enum Slot<'a> {
     /// A number.
     Number(&'a Live),
     /// `true` or `false`.
     Flag(&'a Flag),
-    /// Anything; [`Options::check`] has to say whether it is good.
+    /// Any string; [`Options::check`] must validate it.
     Text(&'a Text),
 }
 
@@ -115,7 +114,7 @@ impl Slot<'_> {
         let value = value.trim();
         match self {
             Slot::Number(number) => {
-                // TOML has no larger ones.
+                // TOML integers are limited to `i64`.
                 let wanted = value.parse().ok().filter(|wanted| i64::try_from(*wanted).is_ok());
                 let wanted = wanted.ok_or_else(|| {
                     Error::invalid(format!("option '{key}': '{value}' is not a number in the allowed range"))
@@ -135,19 +134,19 @@ impl Slot<'_> {
     }
 }
 
-/// A configuration of which some options can change while it is used.
+/// A configuration with options that can be changed at run time.
 pub trait Options: Clone + Serialize {
-    /// What it configures: `backend`.
+    /// The name of the configured process, e.g. `backend`.
     const PROCESS: &'static str;
-    /// The commented example that names every option.
+    /// The commented example configuration, which lists every option.
     const EXAMPLE: &'static str;
     /// The options that can change.
     fn live(&self) -> Vec<(&'static str, Slot<'_>)>;
-    /// Refuse values that cannot work, by name.
+    /// Validates the values. The error names the invalid option.
     fn check(&self) -> Result<()>;
 }
 
-/// Change options, all or none.
+/// Applies all of the changes, or none if any is invalid.
 pub fn change<C: Options>(config: &C, wanted: &Changes) -> Result<()> {
     let rehearsal = config.clone();
     set(&rehearsal, wanted)?;
@@ -176,18 +175,18 @@ fn set<C: Options>(config: &C, wanted: &Changes) -> Result<()> {
     Ok(())
 }
 
-/// An option.
+/// One option in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// Its name, `table.name` in a table.
+    /// The option's name; `table.name` for an option inside a TOML table.
     pub key: String,
-    /// Its value now; masked when it is a secret.
+    /// The current value, masked if it is a secret.
     pub value: String,
     /// `long`, `boolean`, `String` or `String[]`.
     pub kind: &'static str,
-    /// Whether it can be changed.
+    /// Whether the option can be changed at run time.
     pub mutable: bool,
-    /// What the example configuration says about it.
+    /// The option's comment in the example configuration.
     pub comment: String,
 }
 
@@ -222,7 +221,7 @@ pub fn list<C: Options>(config: &C) -> Result<Vec<Listed>> {
     Ok(found)
 }
 
-/// An option without a value has the kind that the example shows.
+/// The type name of an option, taken from its example value because the option may be unset.
 fn kind_of(shown: &toml::Value) -> &'static str {
     match shown {
         toml::Value::Integer(_) | toml::Value::Float(_) => "long",
@@ -233,7 +232,7 @@ fn kind_of(shown: &toml::Value) -> &'static str {
 }
 
 fn valued(key: String, now: Option<&toml::Value>) -> Listed {
-    // Where a secret lies is none.
+    // The path of a secret file is not itself a secret.
     let secret = is_secret_key(&key) && !key.ends_with("_file");
     let value = if secret { MASK.to_owned() } else { now.map_or_else(String::new, plain) };
     Listed { key, value, kind: "String", mutable: false, comment: String::new() }
@@ -247,7 +246,7 @@ fn plain(value: &toml::Value) -> String {
     }
 }
 
-/// What the example says beside an option, or in the lines above it.
+/// The example configuration's comment beside an option, or in the lines above it.
 fn comment_of(example: &str, key: &str) -> String {
     let (table, name) = key.rsplit_once('.').map_or(("", key), |(table, name)| (table, name));
     let (mut above, mut inside) = (Vec::new(), "");
@@ -262,7 +261,7 @@ fn comment_of(example: &str, key: &str) -> String {
         }
         match line.strip_prefix('#') {
             Some(comment) => above.push(comment.trim()),
-            // Options that follow each other share what stands above the first.
+            // Consecutive options share the comment above the first one.
             None if option.is_some() => {}
             None => above.clear(),
         }

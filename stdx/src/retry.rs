@@ -1,7 +1,7 @@
-//! Retry policy as data, and the one loop that follows it. Only transient errors are tried again.
+//! Retry policies and the loop that applies them. Only transient errors are retried.
 //!
-//! Somebody who waits for an answer puts the work [`within`] a limit: when time runs out in the middle of the tries, the
-//! answer is what the last of them met, and not just that it took too long.
+//! A caller with a deadline wraps the work in [`within`]. If time runs out during retries, it gets the last attempt's
+//! error instead of a bare timeout.
 
 use crate::error::{Error, Result};
 use rand::Rng;
@@ -11,15 +11,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 tokio::task_local! {
-    /// The last failure that was tried again, inside of [`within`].
+    /// The most recent retried error within the current [`within`] call.
     static LAST: Last;
 }
 
 type Last = Arc<Mutex<Option<Error>>>;
 
-/// Do `work` for at most `limit`. Out of time, the answer is the last failure that a policy inside of it tried again, or
-/// that was noted with [`note`], or `late()` when there was none. Tasks that the work begins leave a trace only when they
-/// are [`carried`].
+/// Runs `work` with a timeout of `limit`. On timeout, returns the last error that was retried or passed to [`note`], or
+/// `late()` if there was none. Errors in spawned tasks are seen only if the tasks are wrapped in [`carried`].
 pub async fn within<T>(
     limit: Duration,
     late: impl FnOnce() -> Error,
@@ -37,18 +36,18 @@ pub async fn within<T>(
     })
 }
 
-/// Whether somebody waits [`within`] a limit for what runs here.
+/// Whether the current task runs inside [`within`], so that a caller has a deadline.
 pub fn is_awaited() -> bool {
     LAST.try_with(|_| ()).is_ok()
 }
 
-/// Tell whoever waits [`within`] a limit what stands in the way, in case time runs out.
+/// Records `error` as the cause for the enclosing [`within`] to report if it times out.
 pub fn note(error: &Error) {
-    // Nobody waits with a limit: nothing to note.
+    // Outside `within` there is nowhere to record the error.
     let _ = LAST.try_with(|last| *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone()));
 }
 
-/// `work` for a task of its own: what it notes reaches whoever waits here.
+/// Wraps `work` for spawning as a separate task, so that its errors still reach the current [`within`].
 pub fn carried<T>(work: impl Future<Output = T>) -> impl Future<Output = T> {
     let last = LAST.try_with(Arc::clone);
     async move {
@@ -59,10 +58,10 @@ pub fn carried<T>(work: impl Future<Output = T>) -> impl Future<Output = T> {
     }
 }
 
-/// How often and how long to try. Delays double from `first_ms` up to `max_ms`, each drawn from [half, whole].
+/// An exponential backoff policy. Delays double from `first_ms` up to `max_ms`, each jittered to 50-100% of its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// Tries in all, at least 1.
+    /// Total number of attempts, at least 1.
     pub attempts: u32,
     /// Delay before the second try, milliseconds.
     pub first_ms: u64,
@@ -82,7 +81,7 @@ impl Policy {
         Duration::from_millis(self.first_ms.saturating_mul(1 << doublings).min(self.max_ms))
     }
 
-    /// Run `attempt` until it succeeds, fails for good, or the tries are used up; the last error is returned.
+    /// Runs `attempt` until it succeeds, fails permanently or runs out of attempts. Returns the last result.
     pub async fn run<T, F, Fut>(&self, attempt: F) -> Result<T>
     where
         F: FnMut() -> Fut,
@@ -91,7 +90,7 @@ impl Policy {
         self.run_within(Duration::MAX, attempt).await
     }
 
-    /// [`Policy::run`], but no try is begun that would end after `limit` if it took as long as the one before it.
+    /// Like [`Policy::run`], but starts no attempt that would end after `limit` if it took as long as the previous one.
     pub async fn run_within<T, F, Fut>(&self, limit: Duration, mut attempt: F) -> Result<T>
     where
         F: FnMut() -> Fut,

@@ -1,11 +1,12 @@
-//! Values that never print.
+//! Secret values that are redacted when printed.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-/// A string whose `Debug` and `Display` hide it. `Serialize` writes it: only for stores that may hold it.
+/// A string that `Debug` and `Display` redact. `Serialize` writes it in clear, so serialize it only to storage that may
+/// hold secrets.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(String);
@@ -34,13 +35,13 @@ impl fmt::Display for Secret {
     }
 }
 
-/// What a secret prints as.
+/// The placeholder printed in place of a secret.
 pub const MASK: &str = "*XXX";
 
 /// Whether the value of a storage property must not be shown: keys, passwords, tokens, keytabs.
 pub fn is_secret_key(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
-    // Also as people mistype it.
+    // Include common misspellings.
     ["secret", "passw", "pasw", "pwd", "access_key", "accesskey", "access.key", "token", "keytab", "private"]
         .iter()
         .chain(&["passphr", "pasphr", "encryption.pas", "encryption.key", "encryption-key", "account.key"])
@@ -48,8 +49,8 @@ pub fn is_secret_key(key: &str) -> bool {
         .any(|part| key.contains(part))
 }
 
-/// Where `user:password` is in `scheme://user:password@host`. Keys of S3 have slashes in them, so that only a port tells an `@`
-/// of the path from that behind a password.
+/// The range of `user:password` in `scheme://user:password@host`. S3 secret keys may contain slashes, so an `@` counts
+/// as part of the path only if the authority ends in a port number.
 pub fn login_of_url(text: &str) -> Option<Range<usize>> {
     let start = text.find("://")? + 3;
     let login = &text[start..start + text[start..].rfind('@')?];

@@ -1,13 +1,13 @@
-//! One sync for all who wait for one: whoever asks while a sync runs shares the next with everybody else who asked by then.
+//! Group commit for file system syncs: all callers that arrive during one sync share the next.
 //!
-//! Syncing a file system costs about the same whoever asks for it, and several at once get in each other's way. What was
-//! written before asking is covered, because only a sync that begins after the asking counts. A failure goes to everybody
-//! who waited then, also to those who wait for the sync after it: the kernel tells of a failed write once.
+//! A sync costs about the same for any number of callers, and concurrent ones slow each other down. Only a sync that
+//! starts after the call counts, so all earlier writes are covered. The kernel reports a failed write only once, so a
+//! failure is also returned to the callers that are waiting to share the next sync.
 
 use crate::error::{Error, Result};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-/// Those who share.
+/// Coordinates the callers that sync one device.
 #[derive(Debug, Default)]
 pub(crate) struct SharedSync {
     state: Mutex<State>,
@@ -16,14 +16,13 @@ pub(crate) struct SharedSync {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Number of the last sync that began.
+    /// Sequence number of the last sync that started.
     begun: u64,
     running: bool,
-    /// The last one that ended.
+    /// Sequence number of the last sync that finished.
     done: u64,
-    /// The last one that failed.
+    /// Sequence number and error of the last sync that failed.
     failed: Option<(u64, Error)>,
-    /// How many wait for the sync after the running one.
     waiting: usize,
 }
 
@@ -33,7 +32,7 @@ impl SharedSync {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Return when a sync that began after this call has ended. `sync` runs here if it is this one's turn.
+    /// Returns once a sync that started after this call has finished. Runs `sync` if no other caller starts one.
     pub(crate) fn run(&self, sync: impl FnOnce() -> Result<()>) -> Result<()> {
         let mut state = self.state();
         let wanted = state.begun + 1;
@@ -61,7 +60,7 @@ impl SharedSync {
     }
 }
 
-/// A sync that runs; one that panics has failed for all who wait.
+/// A running sync. If it panics, all waiters get an error.
 struct Ran<'a> {
     shared: &'a SharedSync,
     number: u64,
@@ -87,7 +86,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::sync::{Arc, mpsc};
 
-    /// Begin a sync that ends when told, wait until `others` wait behind it, then let it end.
+    /// Runs the sync `first` until `others` callers have queued behind it, then lets it finish.
     fn behind_one(others: usize, first: fn() -> Result<()>, outcome: fn() -> Result<()>) -> (usize, Vec<Result<()>>) {
         let (shared, count) = (Arc::new(SharedSync::default()), Arc::new(AtomicUsize::new(0)));
         let (begun, has_begun) = mpsc::channel();
@@ -134,7 +133,7 @@ mod tests {
             let (syncs, outcomes) = behind_one(4, || Ok(()), outcome);
             assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 4));
         }
-        // The one that leads the next sync sees what it did; those who share it hear of the failure before.
+        // The caller that runs the next sync gets its own result; those that share it get the earlier failure.
         let (syncs, outcomes) = behind_one(4, || Err(Error::unavailable("disk")), || Ok(()));
         assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 3));
     }

@@ -1,10 +1,10 @@
-//! One shutdown signal per process, and a gate that waits for what is still running.
+//! A process-wide shutdown signal that can also wait for running tasks.
 
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Handed to everything that runs; cloned freely.
+/// A cloneable handle to the shutdown signal.
 #[derive(Clone, Debug, Default)]
 pub struct Shutdown {
     token: CancellationToken,
@@ -12,22 +12,22 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// A signal that nobody has raised yet.
+    /// Creates a signal that has not been triggered.
     pub fn new() -> Shutdown {
         Shutdown::default()
     }
 
-    /// Raise it.
+    /// Triggers the shutdown.
     pub fn begin(&self) {
         self.token.cancel();
     }
 
-    /// Whether it is raised.
+    /// Whether the shutdown has begun.
     pub fn is_begun(&self) -> bool {
         self.token.is_cancelled()
     }
 
-    /// Wait until it is raised.
+    /// Waits until the shutdown begins.
     pub async fn begun(&self) {
         self.token.cancelled().await;
     }
@@ -46,14 +46,14 @@ impl Shutdown {
         self.tasks.spawn(future)
     }
 
-    /// Raise it and wait for the tasks, at most `limit`. True when all ended.
+    /// Triggers the shutdown and waits up to `limit` for the spawned tasks. Returns whether all finished.
     pub async fn finish(&self, limit: Duration) -> bool {
         self.begin();
         self.tasks.close();
         tokio::time::timeout(limit, self.tasks.wait()).await.is_ok()
     }
 
-    /// Raise it on SIGTERM or SIGINT.
+    /// Triggers the shutdown on SIGTERM or SIGINT.
     pub fn on_signals(&self) -> std::io::Result<()> {
         use tokio::signal::unix::{SignalKind, signal};
         let mut term = signal(SignalKind::terminate())?;

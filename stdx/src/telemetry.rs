@@ -1,6 +1,6 @@
-//! Logs: one line per event on standard error, filtered by `COFFER_LOG` or the configured level. Control characters, which
-//! come with the bytes of users in messages, are escaped. Where systemd takes what is written, each line begins with its
-//! priority, so that `journalctl -p err` finds errors.
+//! Logging: one line per event on standard error, filtered by `COFFER_LOG` or the configured level. Control characters,
+//! which user data may contain, are escaped. Under systemd each line starts with its priority, so that `journalctl -p
+//! err` finds errors.
 
 use crate::options::Text;
 use crate::{Error, Result};
@@ -13,7 +13,7 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Puts another filter in force; known once logging started.
+/// Replaces the active log filter. Set once logging has started.
 static REFILTER: OnceLock<Box<dyn Fn(EnvFilter) -> bool + Send + Sync>> = OnceLock::new();
 
 /// Where and how to log. All fields have defaults.
@@ -32,23 +32,23 @@ impl Default for LogConfig {
     }
 }
 
-/// Shape of a log line.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
     /// One JSON object per line.
     Json,
 }
 
 impl LogConfig {
-    /// Refuse a level that is none.
+    /// Validates the log level.
     pub fn check(&self) -> Result<()> {
         filter(&self.level.get()).map(|_| ())
     }
 
-    /// Log at the level that the configuration says now, whatever `COFFER_LOG` said at the start.
+    /// Applies the currently configured level, overriding any `COFFER_LOG` from startup.
     pub fn apply(&self) -> Result<()> {
         let filter = filter(&self.level.get())?;
         match REFILTER.get() {
@@ -58,7 +58,7 @@ impl LogConfig {
     }
 }
 
-/// What hdfs-native warns of when a file was closed whose answer got lost; the store looks after that itself.
+/// Suppresses hdfs-native's warning about a close whose response was lost; the store handles that case itself.
 const QUIET: &str = "hdfs_native::file=error";
 
 fn filter(level: &str) -> Result<EnvFilter> {
@@ -72,7 +72,7 @@ pub fn start(config: &LogConfig) {
     let filter = filter(&level).unwrap_or_else(|_| EnvFilter::new("info"));
     let output = Output { journal: is_journal() };
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(output).with_ansi(false);
-    // A second start in one process (tests) keeps the first.
+    // If tests initialise twice in one process, the first subscriber stays.
     match config.format {
         LogFormat::Text => {
             let builder = builder.with_filter_reloading();
@@ -91,20 +91,20 @@ pub fn start(config: &LogConfig) {
     }
 }
 
-/// Say on standard error why the process ends, whether logging has started or not.
+/// Prints a fatal error to standard error, whether or not logging has started.
 pub fn last_words(text: &str) {
     let priority = if is_journal() { priority(Level::ERROR) } else { "" };
-    // Nothing is left to do when even standard error is closed.
+    // There is nowhere to report a failure to write to standard error.
     let _ = writeln!(io::stderr(), "{priority}{text}");
 }
 
-/// Whether the journal of systemd reads standard error: `JOURNAL_STREAM` names device and inode of what it reads.
+/// Whether standard error goes to the systemd journal, whose device and inode are in `JOURNAL_STREAM`.
 fn is_journal() -> bool {
     let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
     std::fs::metadata("/proc/self/fd/2").is_ok_and(|seen| stream == format!("{}:{}", seen.dev(), seen.ino()))
 }
 
-/// What the journal takes off the beginning of a line (sd-daemon(3)).
+/// The journal's priority prefix for a level (sd-daemon(3)).
 fn priority(level: Level) -> &'static str {
     match level {
         Level::ERROR => "<3>",
@@ -114,7 +114,6 @@ fn priority(level: Level) -> &'static str {
     }
 }
 
-/// Standard error, and whether the journal reads it.
 struct Output {
     journal: bool,
 }
@@ -131,14 +130,14 @@ impl<'a> MakeWriter<'a> for Output {
     }
 }
 
-/// Writes events, each of which comes in one piece, as one line each, behind this beginning.
+/// Writes each event, which arrives in a single `write`, as one line with the given prefix.
 struct Lines<W>(W, &'static str);
 
 impl<W: Write> Write for Lines<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         match self.1 {
             "" => self.0.write_all(&one_line(event)),
-            // In one piece, too: other threads write as well.
+            // Use a single write, so that lines from other threads do not interleave.
             priority => self.0.write_all(&[priority.as_bytes(), &one_line(event)].concat()),
         }
         .map(|()| event.len())
@@ -149,7 +148,7 @@ impl<W: Write> Write for Lines<W> {
     }
 }
 
-/// The event with its control characters, except for tabs and the newline at its end, escaped.
+/// Escapes an event's control characters, except tabs and the final newline.
 fn one_line(event: &[u8]) -> Cow<'_, [u8]> {
     let (text, end) = event.strip_suffix(b"\n").map_or((event, &b""[..]), |text| (text, b"\n"));
     let control = |byte: &u8| byte.is_ascii_control() && *byte != b'\t';
@@ -173,7 +172,7 @@ mod tests {
         let at = |level: &str| LogConfig { level: Text::new(level), ..LogConfig::default() };
         assert_eq!(at("info,coffer_be=debug").check(), Ok(()));
         assert!(at("coffer_be=loud").check().unwrap_err().message().contains("'log.level' = 'coffer_be=loud'"));
-        // Nothing logs here yet; afterwards it does.
+        // Applying a level works both before and after logging starts.
         assert_eq!(at("debug").apply(), Ok(()));
         assert!(at("coffer_be=loud").apply().is_err());
         start(&at("warn"));

@@ -1,14 +1,14 @@
-//! What tests ask of their surroundings: servers that `tests/run` started, told in environment variables.
+//! Test helpers for external dependencies: the servers that `tests/run` starts and names in environment variables.
 //!
-//! A test that cannot have its server is skipped by name: a line in the file `COFFER_TEST_SKIPS`, which `tests/run` shows
-//! at its end, and on standard error. With `CI=true` it fails instead.
+//! A test whose server is missing is skipped, and reported on standard error and in the file `COFFER_TEST_SKIPS`, which
+//! `tests/run` prints at the end. With `CI=true` it fails instead.
 
 use std::io::Write;
 
-/// The value of `variable`, which a server's start sets; without it the test `test` is reported as skipped.
+/// Returns the value of `variable`, which is set when its server starts. If it is unset, reports `test` as skipped.
 ///
 /// # Panics
-/// With `CI=true`, when the variable is not set: there a missing server is a failure.
+/// With `CI=true`, if the variable is not set.
 pub fn server(variable: &str, test: &str) -> Option<String> {
     if let Some(value) = std::env::var(variable).ok().filter(|value| !value.is_empty()) {
         return Some(value);
@@ -17,7 +17,7 @@ pub fn server(variable: &str, test: &str) -> Option<String> {
     None
 }
 
-/// The Python that has the drivers which `tests/run` installs, or else the system's.
+/// The Python interpreter with the drivers that `tests/run` installs, or else the system's.
 pub fn python() -> String {
     std::env::var("COFFER_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned())
 }
@@ -40,7 +40,7 @@ fn skip_outside_ci(test: &str, reason: &str) {
 
 /// Report a test as skipped.
 pub fn skip(test: &str, reason: &str) {
-    // Neither report is worth failing a test for.
+    // A failure to report the skip must not fail the test.
     let _ = writeln!(std::io::stderr(), "SKIPPED {test}: {reason}");
     if let Some(path) = std::env::var_os("COFFER_TEST_SKIPS")
         && let Ok(mut file) = std::fs::OpenOptions::new().create(true).append(true).open(path)

@@ -1,4 +1,4 @@
-//! Bodies of objects: building, cutting to size, reading to the end.
+//! Helpers to build, rechunk and collect object bodies.
 
 use crate::{ByteStream, Store};
 use bytes::{Bytes, BytesMut};
@@ -6,13 +6,13 @@ use coffer_stdx::{Error, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::ops::Range;
 
-/// A body of bytes that are in memory already.
+/// Creates a body from in-memory bytes.
 pub fn from_bytes(bytes: impl Into<Bytes>) -> ByteStream {
     let bytes = bytes.into();
     if bytes.is_empty() { stream::empty().boxed() } else { stream::once(std::future::ready(Ok(bytes))).boxed() }
 }
 
-/// A whole object that may have at most `limit` bytes: for small things such as manifests.
+/// Reads a small object, such as a manifest, into memory. Fails if it exceeds `limit` bytes.
 pub async fn read_all(store: &dyn Store, path: &str, limit: u64) -> Result<Bytes> {
     let mut body = store.get(path, None).await?;
     let first = body.try_next().await?.unwrap_or_default();
@@ -29,15 +29,13 @@ pub async fn read_all(store: &dyn Store, path: &str, limit: u64) -> Result<Bytes
     Ok(all.freeze())
 }
 
-/// A body that may be small.
 pub(crate) enum Whole {
-    /// All of it.
     All(Bytes),
-    /// It has more bytes than the limit; nothing of it is lost.
+    /// The body exceeds the limit. The stream yields all of it, including the bytes already read.
     More(ByteStream),
 }
 
-/// Read a body to its end unless that is more than `limit` bytes away.
+/// Reads a body into memory if it has at most `limit` bytes.
 pub(crate) async fn whole(mut body: ByteStream, limit: usize) -> Result<Whole> {
     let mut read = Gather::new();
     while let Some(chunk) = body.try_next().await? {
@@ -57,23 +55,23 @@ fn within(bytes: &[u8], limit: u64, path: &str) -> Result<()> {
     Err(Error::limit(format!("object '{path}' has more than the {limit} bytes expected of it")))
 }
 
-/// The same bytes in chunks of at most `size`, small ones joined; large ones are split without copying.
+/// Rechunks a body into chunks of at most `size` bytes. Joins small chunks, and splits large ones without copying.
 pub fn rechunk(body: ByteStream, size: usize) -> ByteStream {
     let rechunk = Rechunk { body: Some(body), ready: Bytes::new(), small: BytesMut::new(), failed: None, size };
     stream::try_unfold(rechunk, Rechunk::next).boxed()
 }
 
-/// Chunks below this part of the wanted size are joined.
+/// Chunks smaller than the target size divided by this value are joined.
 const SMALL: usize = 8;
 
 struct Rechunk {
-    // None once it ended.
+    // `None` once the input has ended.
     body: Option<ByteStream>,
     // A chunk being split.
     ready: Bytes,
     // Small chunks being joined.
     small: BytesMut,
-    // An error that waits until the bytes before it are out.
+    // An input error, held back until the preceding bytes have been yielded.
     failed: Option<Error>,
     size: usize,
 }
@@ -111,15 +109,14 @@ impl Rechunk {
     }
 }
 
-/// `range` cut to an object of `length` bytes; never inverted.
+/// Clamps `range` to an object of `length` bytes. The result never has `start > end`.
 pub(crate) fn clamp(range: Option<Range<u64>>, length: u64) -> Range<u64> {
     let range = range.unwrap_or(0..length);
     let start = range.start.min(length);
     start..range.end.clamp(start, length)
 }
 
-/// Gathers chunks of any size and hands them out again in pieces of at least `size` bytes (the last may be smaller),
-/// without copying: a piece is the list of the chunks it came in.
+/// Accumulates chunks without copying and counts their bytes, so that callers can process them in batches.
 #[derive(Debug)]
 pub(crate) struct Gather {
     chunks: Vec<Bytes>,

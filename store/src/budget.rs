@@ -1,53 +1,53 @@
-//! Memory as something to take and give back: a budget of bytes that many streams share.
+//! A memory budget, in bytes, shared by many streams.
 //!
-//! Whoever needs a buffer takes its size first and waits when there is none left. To stay clear of deadlock a holder
-//! never waits for a second permit while the first keeps it from getting on.
+//! A caller acquires a permit before it allocates a buffer, and waits if the budget is exhausted. To avoid deadlock, a
+//! caller must not wait for a second permit while that wait stops it from releasing the first.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Permits count these many bytes, so that budgets beyond 4 GiB fit a semaphore.
+/// Bytes per semaphore permit, so that budgets above 4 GiB fit in a semaphore.
 const UNIT: u64 = 1 << 10;
 
-/// A number of bytes, shared by clones.
+/// A memory budget in bytes, shared by all its clones.
 #[derive(Debug, Clone)]
 pub struct Budget {
     free: Arc<Semaphore>,
     total: u32,
 }
 
-/// Bytes taken; dropping it gives them back.
+/// Bytes reserved from a [`Budget`], released on drop.
 #[derive(Debug)]
 pub struct Permit {
     _taken: Option<OwnedSemaphorePermit>,
 }
 
 impl Budget {
-    /// A budget of `bytes`, rounded down to whole KiB; at least one.
+    /// Creates a budget of `bytes`, rounded down to whole KiB and at least 1 KiB.
     pub fn new(bytes: u64) -> Budget {
         let total = units(bytes).max(1);
         Budget { free: Arc::new(Semaphore::new(total as usize)), total }
     }
 
-    /// Take `bytes`, waiting for them in turn. More than the whole budget is cut to the whole.
+    /// Reserves `bytes`, waiting in FIFO order. A request larger than the budget reserves the whole budget.
     pub async fn take(&self, bytes: u64) -> Permit {
         let wanted = units(bytes).clamp(1, self.total);
-        // The semaphore is never closed, so this always brings a permit.
+        // The semaphore is never closed, so acquiring cannot fail.
         Permit { _taken: Arc::clone(&self.free).acquire_many_owned(wanted).await.ok() }
     }
 
-    /// Take `bytes` when they are free now.
+    /// Reserves `bytes` if they are available without waiting.
     pub fn try_take(&self, bytes: u64) -> Option<Permit> {
         let wanted = units(bytes).clamp(1, self.total);
         Arc::clone(&self.free).try_acquire_many_owned(wanted).ok().map(|taken| Permit { _taken: Some(taken) })
     }
 
-    /// All bytes.
+    /// The size of the budget in bytes.
     pub fn total(&self) -> u64 {
         u64::from(self.total) * UNIT
     }
 
-    /// Bytes taken now.
+    /// Bytes currently reserved.
     pub fn used(&self) -> u64 {
         self.total().saturating_sub(self.free.available_permits() as u64 * UNIT)
     }

@@ -1,4 +1,4 @@
-//! The entries of a complete listing, and their form on the wire.
+//! Entries of a complete listing, and their protobuf conversions.
 
 use crate::{Child, ChildStream, ObjectInfo, ObjectStream, path};
 use coffer_proto::v1;
@@ -7,7 +7,7 @@ use futures::future::ready;
 use futures::{Stream, StreamExt, TryStreamExt};
 use std::pin::Pin;
 
-/// The answer of [`crate::Store::entries`]. An error ends it.
+/// The stream returned by [`crate::Store::entries`]. It ends after an error.
 pub type EntryStream = Pin<Box<dyn Stream<Item = Result<Entry>> + Send>>;
 
 /// Anything that exists in a folder, except temporary files and empty folders.
@@ -18,7 +18,7 @@ pub enum Entry {
     Object(ObjectInfo),
     /// A folder, in a listing that is not recursive.
     Folder(String),
-    /// Something that cannot be read, such as a broken link or a name that is no valid object path.
+    /// An unreadable entry, such as a broken link or a name that is not a valid object path.
     Unreadable {
         /// The path below the location, for display only.
         path: String,
@@ -37,7 +37,7 @@ impl Entry {
         }
     }
 
-    /// `child`, or an unreadable entry if its path is not valid. `None` for a temporary file.
+    /// Converts `child` to an entry, which is unreadable if its path is invalid. `None` for a temporary file.
     pub(crate) fn checked(child: Child) -> Option<Entry> {
         if child.path().rsplit('/').next().is_some_and(|name| name.starts_with(path::TEMPORARY)) {
             return None;
@@ -87,12 +87,10 @@ impl From<v1::FolderEntry> for Entry {
     }
 }
 
-/// Only the objects.
 pub(crate) fn objects(entries: EntryStream) -> ObjectStream {
     entries.try_filter_map(|entry| ready(Ok(if let Entry::Object(info) = entry { Some(info) } else { None }))).boxed()
 }
 
-/// Only the objects and folders.
 pub(crate) fn children(entries: EntryStream) -> ChildStream {
     let readable = |entry| match entry {
         Entry::Object(info) => Some(Child::Object(info)),

@@ -1,4 +1,4 @@
-//! Wrapper for tests: fail the calls that a plan picks, before they reach the store.
+//! A fault-injecting store wrapper for tests. Selected calls fail before they reach the inner store.
 
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::{ByteStream, ChildStream, EntryStream, ObjectInfo, ObjectStream, PutOptions, Store};
@@ -12,17 +12,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// A call about to be made.
 #[derive(Debug, Clone, Copy)]
 pub struct Call<'a> {
-    /// 1 for the first call of any kind.
+    /// The call's sequence number across all operations, starting at 1.
     pub number: u64,
     /// `put`, `get`, `stat`, `list`, `children`, `delete`, `rename`, `lock` or `purge`.
     pub operation: &'static str,
-    /// Its path; the first, of two.
+    /// The call's path; for a rename, the source path.
     pub path: &'a str,
 }
 
 type Plan = dyn Fn(&Call<'_>) -> Option<Error> + Send + Sync;
 
-/// A store that fails on purpose.
+/// A store wrapper that injects errors.
 pub struct Faulty {
     inner: Arc<dyn Store>,
     plan: Box<Plan>,
@@ -36,7 +36,7 @@ impl fmt::Debug for Faulty {
 }
 
 impl Faulty {
-    /// Calls for which `plan` has an error fail with it.
+    /// Wraps `inner`. A call fails if `plan` returns an error for it.
     pub fn new(inner: Arc<dyn Store>, plan: impl Fn(&Call<'_>) -> Option<Error> + Send + Sync + 'static) -> Faulty {
         Faulty { inner, plan: Box::new(plan), calls: AtomicU64::new(0) }
     }

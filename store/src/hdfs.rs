@@ -1,12 +1,12 @@
-//! A folder of an HDFS as a store. `HDFS.md` says what operators set, and what the client library lacks.
+//! A store backed by an HDFS folder. `HDFS.md` describes the operator settings and the client library's limitations.
 //!
-//! An object is a file; folders appear with the first object in them and go with the last one, the location's own
-//! excepted, as it may carry quotas and permissions. A put writes a temporary file and renames it, so that an object is
-//! visible as a whole or not at all (`put`). It is durable as HDFS understands it: on as many DataNodes as it has
-//! replicas, each of which is asked to sync a block when it is closed.
+//! Each object is a file. Folders are created with their first object and removed with their last, except the location
+//! itself, which may carry quotas and permissions. A put writes a temporary file and renames it, so objects appear
+//! atomically (`put`). An object is durable in the HDFS sense: every replica is on a DataNode, which is asked to sync
+//! each block on close.
 //!
-//! Every call has a time limit; silence, lost connections and NameNodes that change roles are tried again for a while
-//! (`pool`). Memory of a put is bounded by `window`, that of a get by the pieces it asks for.
+//! Every call has a timeout. Timeouts, lost connections and NameNode fail-overs are retried for a limited time
+//! (`pool`). `window` bounds the memory of a put, and the requested piece size bounds that of a get.
 
 mod damage;
 mod diagnose;
@@ -56,21 +56,21 @@ use tokio::sync::{OnceCell, mpsc};
 use umask::Umask;
 use walk::{Depth, Walk};
 
-/// What hdfs-native holds of a block that it reads ahead of a slow reader: a hundred packets. A range is asked for at once
-/// when there is memory for that.
+/// Memory that hdfs-native uses to read ahead of a slow consumer: 100 packets. A whole range is requested at once only
+/// if this much can be reserved.
 const AHEAD_BYTES: u64 = 6 << 20;
-/// Bytes asked of a DataNode at once when there is not.
+/// Bytes requested from a DataNode at a time when read-ahead memory cannot be reserved.
 const SMALL_PIECE_BYTES: u64 = 1 << 20;
 /// HDFS packets of 64 KiB that are joined into one chunk. The copy costs less than a message and a write for each.
 const PACKETS_AT_ONCE: usize = 8;
-/// Times that which wait for a reader beyond that.
+/// Number of joined chunks that may be queued for the consumer.
 const BATCHES_AHEAD: usize = 1;
-/// How long the bytes of a file may stand still. hdfs-native tries every replica within it.
+/// Stall timeout for a read. Long enough for hdfs-native to try every replica.
 const STALL: Duration = Duration::from_secs(90);
-/// Times the folders of a new name are made again when somebody removes them meanwhile.
+/// Attempts to create the parent folders of a new name while another process removes them concurrently.
 const FOLDER_TRIES: u32 = 3;
 
-/// A folder of an HDFS.
+/// A store backed by an HDFS folder.
 #[derive(Debug, Clone)]
 pub struct HdfsStore {
     place: Arc<Place>,
@@ -78,15 +78,15 @@ pub struct HdfsStore {
 }
 
 impl HdfsStore {
-    /// Bodies that break off are taken up again; everything else is tried again within.
+    /// Policy for the retrying wrapper, which only resumes interrupted bodies. The store retries other calls itself.
     pub const RETRY: Policy = Policy { attempts: 1, first_ms: 200, max_ms: 2_000 };
 
-    /// The location of `spec`; what reads and retries hold beyond the least comes from
-    /// `pieces`. Nothing is connected yet.
+    /// Opens the location of `spec` without connecting. Read-ahead and retry buffers above the minimum are reserved
+    /// from `pieces`.
     pub fn open(spec: &StorageSpec, access: &LocalAccess, pieces: &Budget) -> Result<HdfsStore> {
         let mut site = access.conf_dir.as_deref().map_or_else(|| Ok(BTreeMap::new()), site::read)?;
         if spec.patience_ms > 0 {
-            // A silent DataNode must leave time to ask the other replicas.
+            // Use a third of the timeout per DataNode, leaving time to try the other replicas.
             site.insert("dfs.client.socket-timeout".to_owned(), spec.patience_ms.div_ceil(3).to_string());
         }
         let settings = Settings::parse(&spec.location, &spec.properties, site)?;
@@ -96,8 +96,8 @@ impl HdfsStore {
         Ok(HdfsStore { place: Arc::new(place), pieces: pieces.clone() })
     }
 
-    /// Remove the temporary files that puts began more than `older` ago and left behind, in steps of so many `entries`
-    /// looked at; how many those were. What this user may not remove stays.
+    /// Removes abandoned temporary files older than `older`, examining `entries` entries per step. Returns the number
+    /// removed. Skips files that this user may not remove.
     pub async fn sweep(&self, older: Duration, entries: u64) -> Result<u64> {
         let (mut removed, mut next) = (0, Some(self.place.folder.clone()));
         while let Some(from) = next {
@@ -112,7 +112,7 @@ impl HdfsStore {
         path::check_prefix(prefix)?;
         let folder = if prefix.is_empty() { self.place.folder.clone() } else { self.place.path(prefix)? };
         let mut walk = Walk::start(Arc::clone(&self.place), folder, depth);
-        // The first entry shows whether the cluster answers at all.
+        // Fetch the first entry now, so that an unreachable cluster fails this call.
         let first = walk.next().await?;
         let rest =
             stream::try_unfold(walk, |mut walk| async move { Ok(walk.next().await?.map(|child| (child, walk))) });
@@ -120,7 +120,7 @@ impl HdfsStore {
     }
 }
 
-/// A folder of a cluster.
+/// A store's folder in an HDFS cluster, with the settings for new files.
 #[derive(Debug)]
 struct Place {
     cluster: Arc<Cluster>,
@@ -128,11 +128,10 @@ struct Place {
     replication: Option<u32>,
     block_bytes: Option<u64>,
     umask: Umask,
-    /// The topmost folder, of the location and those above it, that was not there before the first put.
+    /// The topmost folder that did not exist before the first put: the location or one of its ancestors.
     made: OnceCell<Option<String>>,
 }
 
-/// The folder a path lies in.
 fn parent(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
@@ -144,12 +143,12 @@ impl Place {
         Ok(format!("{}/{}", self.folder, names::encoded(object)))
     }
 
-    /// The object at a path in HDFS.
+    /// Converts an HDFS path to an object path; `None` if it is outside the location.
     fn object(&self, path: &str) -> Option<String> {
         path.strip_prefix(&self.folder)?.strip_prefix('/').map(names::decoded)
     }
 
-    /// A path in HDFS as people write it.
+    /// The full URL of an HDFS path, for messages.
     fn shown(&self, path: &str) -> String {
         format!("{}{path}", self.cluster.settings.url)
     }
@@ -163,12 +162,12 @@ impl Place {
         asked.await
     }
 
-    /// What is at a path, when it is a file.
+    /// The status of `path`, if it is a file.
     async fn file(&self, path: &str) -> Result<Option<FileStatus>> {
         Ok(self.look(path).await?.filter(|status| !status.isdir))
     }
 
-    /// The object at a path; a folder is none.
+    /// The status of the object at `path`. `NotFound` if it is missing or a folder.
     async fn existing(&self, path: &str) -> Result<FileStatus> {
         match self.look(path).await? {
             Some(status) if status.isdir => {
@@ -188,7 +187,7 @@ impl Place {
         asked.await.map(drop)
     }
 
-    /// The topmost folder that is not there, of the location and those above it.
+    /// The topmost missing folder among the location and its ancestors.
     async fn missing(&self) -> Result<Option<String>> {
         let (mut folder, mut missing) = (self.folder.as_str(), None);
         while !folder.is_empty() && self.look(folder).await?.is_none() {
@@ -198,12 +197,12 @@ impl Place {
         Ok(missing)
     }
 
-    /// Remove the folders above `path` that are empty, up to the location; up to `last`, that one too, when given.
+    /// Removes the empty ancestors of `path` below the location, or up to and including `last` if given.
     async fn prune(&self, path: &str, last: Option<&str>) {
         let stays = last.map_or(self.folder.as_str(), parent);
         let mut folder = parent(path);
         while folder.len() > stays.len() {
-            // Not recursive: the NameNode refuses when something is inside.
+            // Not recursive, so the NameNode refuses to delete a non-empty folder.
             let removed = self.cluster.ask_once("remove an empty folder", ANSWER_WITHIN, |client| {
                 let folder = folder.to_owned();
                 async move { client.delete(&folder, false).await }
@@ -234,20 +233,19 @@ impl Place {
     }
 }
 
-/// A range being read, one piece after the other, by a task of its own: what is left alone in the middle of a call of
-/// hdfs-native may hold a lock that others wait for.
+/// Reads a range piece by piece in its own task. An hdfs-native call that is no longer polled may hold a lock that
+/// other calls need.
 struct Reading {
     place: Arc<Place>,
     path: String,
     reader: FileReader,
     rest: Range<u64>,
     piece_bytes: u64,
-    // How much this stream may have in memory.
     _memory: Option<Permit>,
 }
 
 impl Reading {
-    /// Send the range; ends early when nobody listens.
+    /// Sends the range to `batches`. Stops early if the receiver is dropped.
     async fn run(mut self, batches: mpsc::Sender<Result<Bytes>>) {
         loop {
             let piece = self.next_piece(&batches).await;
@@ -261,7 +259,7 @@ impl Reading {
         }
     }
 
-    /// One piece. The error is none when nobody listens.
+    /// Reads and sends one piece. Returns `Err(None)` if the receiver was dropped.
     async fn next_piece(&mut self, batches: &mpsc::Sender<Result<Bytes>>) -> Result<(), Option<Error>> {
         let length = (self.rest.end - self.rest.start).min(self.piece_bytes);
         let piece = self.reader.read_range_stream(self.rest.start as usize, length as usize);
@@ -280,7 +278,7 @@ impl Reading {
                                 self.rest.start += chunk.len() as u64;
                                 batch.push(chunk);
                             }
-                            // What comes after it does not join what came before.
+                            // Stop at the error: later packets would not be contiguous with the earlier ones.
                             Err(error) => {
                                 fault = Some(error);
                                 break;
@@ -326,7 +324,7 @@ impl Store for HdfsStore {
         let put = Put { place: Arc::clone(&self.place), target, options };
         let bytes = pool::on_io(put.run(Replay::new(body, &self.pieces))).await??;
         self.place.sweep_at_times();
-        // By this host's clock: to ask would be one more call of five for a small object.
+        // Use this host's clock: a stat would add one more call to the few that a small put needs.
         Ok(ObjectInfo { path: path.to_owned(), bytes, modified_ms: now_ms() })
     }
 
@@ -348,7 +346,7 @@ impl Store for HdfsStore {
         let reading = Reading { place, path: file, reader, rest, piece_bytes, _memory: memory };
         let (send, batches) = mpsc::channel(BATCHES_AHEAD);
         let task = pool::spawn(reading.run(send))?;
-        // The task ends with the stream; a task that came to grief ends the stream with an error, never short.
+        // Dropping the stream aborts the task. If the task fails, the stream ends with an error, not silently.
         let batches = stream::unfold(Some((batches, task)), |reading| async {
             let (mut batches, mut task) = reading?;
             match batches.recv().await {

@@ -8,12 +8,12 @@ use coffer_proto::v1::StorageSpec;
 
 const SCHEME: &str = "encrypted://";
 
-/// `spec` with a master key.
+/// Returns `spec` with a master key attached.
 pub fn attach(spec: StorageSpec, key: &[u8]) -> StorageSpec {
     StorageSpec { location: format!("{SCHEME}{}", spec.location), master_key: Bytes::copy_from_slice(key), ..spec }
 }
 
-/// The description to open, and the key if the repository is encrypted.
+/// Splits `spec` into a spec that can be opened and, for an encrypted repository, the master key.
 pub fn split(spec: &StorageSpec) -> (StorageSpec, Option<Bytes>) {
     let Some(location) = spec.location.strip_prefix(SCHEME) else { return (spec.clone(), None) };
     let plain = StorageSpec { location: location.to_owned(), master_key: Bytes::new(), ..spec.clone() };

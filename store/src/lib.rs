@@ -1,17 +1,17 @@
-//! The object store trait, its backends, wrappers and contract suite.
+//! The object store trait, its backends, wrappers and contract test suite.
 //!
-//! A store keeps *objects*: immutable byte strings under relative, `/`-separated paths below one *location*. What holds
-//! for every backend, and is tested by `suite` against each of them:
+//! A store holds *objects*: immutable byte strings under relative, `/`-separated paths below one *location*. Every
+//! backend gives these guarantees, which `suite` tests:
 //!
-//! - an object is visible only as a whole: [`Store::put`] either makes all bytes of its body visible at once, or nothing;
-//! - when `put` answers, the object is durable: it survives a crash of this process and of the machine that stores it;
-//! - a body that ends in an error aborts the put and leaves nothing under the name, nor temporary bytes behind
-//!   (a crash in the middle may leave temporary bytes, which no `list` shows);
-//! - memory is bounded, whatever the size of an object and the length of a listing.
+//! - [`Store::put`] is atomic: all bytes of the body become visible at once, or none do;
+//! - when `put` returns, the object survives a crash of this process and of the machine that stores it;
+//! - an error in the body aborts the put and leaves neither a new object nor temporary data (a crash may leave
+//!   temporary data, which `list` never shows);
+//! - memory use is bounded, regardless of object size and listing length.
 //!
-//! Which backend serves a location is decided in [`open`] alone. The modules, bottom to top:
-//! `path`, `entry`, `body`, `lock`, `keyed`, `budget`, `pulse`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`, `null`, `remote` | `retrying`, `limited`, `faulty` |
-//! `open` | `suite`.
+//! Only [`open`] chooses the backend for a location. The modules, bottom to top:
+//! `path`, `entry`, `body`, `lock`, `keyed`, `budget`, `pulse`, `threads`, `rate` | `memory`, `local`, `s3`, `hdfs`,
+//! `null`, `remote` | `retrying`, `limited`, `faulty` | `open` | `suite`.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -52,35 +52,35 @@ pub use entry::{Entry, EntryStream};
 pub use limited::Limited;
 pub use open::{open, open_aside, open_within, open_within_aside};
 
-/// The bytes of an object, in order, in chunks of any size. An error ends it.
+/// An object's bytes, in order, in chunks of any size. The stream ends after an error.
 pub type ByteStream = Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>;
 
-/// The answer of [`Store::list`]. An error ends it.
+/// The stream returned by [`Store::list`]. It ends after an error.
 pub type ObjectStream = Pin<Box<dyn Stream<Item = Result<ObjectInfo>> + Send>>;
 
-/// The answer of [`Store::children`]. An error ends it.
+/// The stream returned by [`Store::children`]. It ends after an error.
 pub type ChildStream = Pin<Box<dyn Stream<Item = Result<Child>> + Send>>;
 
-/// Objects below one location. All paths are relative to it and pass [`path::check`].
+/// An object store rooted at one location. All paths are relative to it and must pass [`path::check`].
 #[async_trait]
 pub trait Store: Send + Sync + Debug {
-    /// Store `body` under `path`: visible only as a whole, durable when this answers. An error in the body aborts and
-    /// leaves what was there before.
+    /// Stores `body` under `path` atomically; the object is durable on return. An error in the body aborts the put and
+    /// keeps any previous object.
     async fn put(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<ObjectInfo>;
 
-    /// The bytes of an object, or of `range` of it. A range that reaches past the end is cut at the end; one that starts
-    /// at or past the end is empty.
+    /// Reads an object, or `range` of it. The range is clamped to the object's size, so one that starts at or past the
+    /// end is empty.
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<ByteStream>;
 
-    /// Size and time of an object.
+    /// Returns an object's size and modification time.
     async fn stat(&self, path: &str) -> Result<ObjectInfo>;
 
     /// All objects below the folder `prefix`, at any depth, in any order; `""` is the location itself. A folder that
     /// does not exist is empty.
     async fn list(&self, prefix: &str) -> Result<ObjectStream>;
 
-    /// What lies in the folder `prefix` itself, in any order: its objects, and each folder in it once, whatever that
-    /// holds. The cost does not depend on what the folders hold.
+    /// Lists the objects and subfolders directly in `prefix`, each once, in any order. The cost does not depend on the
+    /// contents of the subfolders.
     async fn children(&self, prefix: &str) -> Result<ChildStream>;
 
     /// [`Store::list`] if `recursive`, else [`Store::children`], for callers that must not overlook anything. It follows
@@ -94,14 +94,14 @@ pub trait Store: Send + Sync + Debug {
         self.put(path, body, options).await
     }
 
-    /// Remove an object, and with `recursive` everything below `path/` too. Missing is fine.
+    /// Deletes an object and, with `recursive`, everything below `path/`. A missing object is not an error.
     async fn delete(&self, path: &str, recursive: bool) -> Result<()>;
 
-    /// Give an object another name, replacing what is there.
+    /// Renames an object, replacing any object at `to`.
     async fn rename(&self, from: &str, to: &str) -> Result<()>;
 
-    /// Something that must be there was not, on as many ways to the location as were `tried`: take another from now on. False
-    /// when there is none. Only brokers are such ways; one of them may lack a mount.
+    /// Switches to another broker after an object that must exist was not found through `tried` of them, since a broker
+    /// may lack a mount. Returns false if no other broker is left, and for stores without brokers.
     fn take_other_way(&self, _tried: usize) -> bool {
         false
     }
@@ -133,7 +133,7 @@ pub trait Store: Send + Sync + Debug {
     }
 }
 
-/// [`Store::entries`] of a store that has nothing more to report than its plain listings.
+/// Implements [`Store::entries`] for a store whose plain listings are already complete.
 async fn plain_entries<S: Store + ?Sized>(store: &S, prefix: &str, recursive: bool) -> Result<EntryStream> {
     Ok(match recursive {
         true => store.list(prefix).await?.map_ok(Entry::Object).boxed(),
@@ -141,14 +141,14 @@ async fn plain_entries<S: Store + ?Sized>(store: &S, prefix: &str, recursive: bo
     })
 }
 
-/// An object as a listing shows it.
+/// An object's path, size and modification time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectInfo {
     /// Path below the location.
     pub path: String,
-    /// Size.
+    /// The object's size in bytes.
     pub bytes: u64,
-    /// When it was stored, milliseconds since 1970 UTC, by the clock of the storage.
+    /// Modification time in milliseconds since the Unix epoch, by the storage's clock.
     pub modified_ms: u64,
 }
 
@@ -157,7 +157,7 @@ pub struct ObjectInfo {
 pub enum Child {
     /// An object.
     Object(ObjectInfo),
-    /// A folder with something in it: its path below the location, without a slash at the end.
+    /// A non-empty folder: its path below the location, without a trailing slash.
     Folder(String),
 }
 
@@ -174,16 +174,17 @@ impl Child {
 /// How to store an object.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PutOptions {
-    /// Fail with `AlreadyExists` when the object is there.
+    /// Fail with `AlreadyExists` if the object exists.
     pub create_new: bool,
-    /// Expected length, for part sizes; there may be more bytes. What is known not to fit is refused before it begins.
+    /// The expected length, used to choose part sizes; the body may be longer. A hint above the storage's size limit
+    /// fails the put before it starts.
     pub length_hint: Option<u64>,
 }
 
-/// What this process lets a location on its own disks reach, and what lies there for other locations.
+/// The local directories that stores in this process may use, for data and for HDFS configuration.
 #[derive(Debug, Clone, Default)]
 pub struct LocalAccess {
-    /// Directories below which `file://` locations may lie; empty: none may.
+    /// Directories that may contain `file://` locations. If empty, such locations are disabled.
     pub roots: Vec<PathBuf>,
     /// The folder with `core-site.xml` and `hdfs-site.xml`, for `hdfs://` locations.
     pub conf_dir: Option<PathBuf>,

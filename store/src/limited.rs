@@ -1,4 +1,4 @@
-//! Wrapper: bytes of bodies pass no faster than limits allow, each of several.
+//! A store wrapper that applies one or more rate limits to object bodies.
 
 use crate::lock::{LockState, LockSupport, Retention};
 use crate::rate::Pair;
@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// A store that takes its time.
+/// A rate-limited store.
 #[derive(Debug)]
 pub struct Limited {
     inner: Arc<dyn Store>,
@@ -17,7 +17,7 @@ pub struct Limited {
 }
 
 impl Limited {
-    /// Every body of `inner` passes all of `limits`.
+    /// Wraps `inner` so that every body is subject to all of `limits`.
     pub fn new(inner: Arc<dyn Store>, limits: impl IntoIterator<Item = Arc<Pair>>) -> Limited {
         Limited { inner, limits: limits.into_iter().collect() }
     }
@@ -118,7 +118,7 @@ mod tests {
         let limits: [Arc<Pair>; 2] = Default::default();
         let store = Arc::new(Limited::new(Arc::new(MemoryStore::new()), limits.clone()));
         store.put("a", from_bytes("abc"), PutOptions::default()).await.unwrap();
-        // The first chunk passes on credit, those behind it wait.
+        // The first chunk passes immediately; the following chunks wait for its cost.
         limits[1].set(1, 0);
         store.put("b", from_bytes(vec![0; 1 << 20]), PutOptions::default()).await.unwrap();
         assert_eq!(read_all(&*store, "a", 3).await.unwrap(), "abc");

@@ -1,13 +1,13 @@
-//! A directory as a store: every object is a file, every segment of its path a directory.
+//! A store backed by a local directory. Each object is a file, and each folder in its path is a directory.
 //!
-//! A put writes `.coffer-tmp-<writer>-<random>` beside its target, syncs it, gives it its name (rename, or link when the
-//! object must be new) and syncs the directory. A crash leaves the old object or the new one, and perhaps a temporary file,
-//! which no listing shows. The first put into its directory, or the delete of the last object there, removes it once its
-//! writer is known to be dead (see `writer`), or when nobody wrote to it for a day. Reading never writes. Directories appear when an object
-//! needs them and go when their last object goes, so that a location looks as it would in an object store.
+//! A put writes `.coffer-tmp-<writer>-<random>` beside the target, syncs it, renames it (or hard-links it for
+//! `create_new`) and syncs the directory. A crash leaves the old object or the new one, and possibly a temporary file,
+//! which listings hide. The first put into that directory, or the deletion of its last object, removes the file if its
+//! writer is known to be dead (see `writer`) or it is a day old. Reads never write. Directories are created on demand
+//! and removed with their last object, so the location behaves like an object store.
 //!
-//! All file work runs on blocking threads, one piece at a time, so that no slow peer holds a thread. A mount that does not
-//! answer is an error after a while (`threads`).
+//! File I/O runs on blocking threads, one piece at a time, so a slow peer never holds a thread. An unresponsive mount
+//! causes a timeout (`threads`).
 
 mod dirs;
 mod walk;
@@ -34,16 +34,16 @@ use std::time::{Duration, UNIX_EPOCH};
 use walk::{Depth, Reach, Walk};
 use write::Pending;
 
-/// Bytes read at once; also what one message to a peer carries.
+/// Bytes per read, equal to the payload of one message to a peer.
 const READ_BYTES: u64 = coffer_proto::channel::MESSAGE_BYTES as u64;
-/// Reads under way for one stream.
+/// Concurrent reads per stream.
 const READS_AHEAD: usize = 2;
 /// Bytes gathered before they are handed to a writing thread.
 const WRITE_BYTES: usize = 1 << 20;
-/// How long the removal of a folder may take, which is one piece of work whatever it holds.
+/// Timeout for deleting a folder, which is a single blocking call regardless of its size.
 const REMOVE_WITHIN: Duration = Duration::from_secs(600);
 
-/// A directory.
+/// A store backed by a local directory.
 #[derive(Debug, Clone)]
 pub struct LocalStore {
     dirs: Arc<Dirs>,
@@ -51,14 +51,14 @@ pub struct LocalStore {
 }
 
 impl LocalStore {
-    /// The directory `location`, which must lie below one of the roots. It is created when the first object is put.
+    /// Opens the directory `location`, which must be below one of the allowed roots. The first put creates it.
     pub fn open(location: &Path, access: &LocalAccess) -> Result<LocalStore> {
         let (base, root) = resolve(location, access)?;
         let threads = Threads::of(&root);
         Ok(LocalStore { dirs: Arc::new(Dirs::new(base, root)), threads })
     }
 
-    /// Give up what stands still for so long.
+    /// Sets the timeout for stalled file operations.
     pub fn within(self, standstill: Duration) -> LocalStore {
         LocalStore { threads: self.threads.within(standstill), ..self }
     }
@@ -83,7 +83,7 @@ impl LocalStore {
     }
 }
 
-/// The root a location lies below, and the location itself, both without symbolic links.
+/// Returns the allowed root that contains `location`, and the location itself, both with symlinks resolved.
 fn resolve(location: &Path, access: &LocalAccess) -> Result<(PathBuf, PathBuf)> {
     let shown = location.display();
     if !location.is_absolute() || location.components().any(|part| matches!(part, Component::ParentDir)) {
@@ -117,7 +117,7 @@ fn resolve(location: &Path, access: &LocalAccess) -> Result<(PathBuf, PathBuf)> 
     Err(Error::denied(reason))
 }
 
-/// The path with the links of the part that exists resolved.
+/// Canonicalizes the part of `path` that exists, and appends the rest.
 fn real_path(path: &Path) -> io::Result<PathBuf> {
     match fs::canonicalize(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => match (path.parent(), path.file_name()) {
@@ -134,7 +134,7 @@ fn info(path: &str, meta: &Metadata) -> ObjectInfo {
     ObjectInfo { path: path.to_owned(), bytes: meta.len(), modified_ms }
 }
 
-/// Open a file that is an object; a directory is none.
+/// Opens an object's file. Fails for a directory.
 fn open_object(file: &Path) -> Result<(File, Metadata)> {
     let doing = || format!("open {}", file.display());
     let opened = File::open(file).map_err(absent).context(doing)?;
@@ -142,7 +142,7 @@ fn open_object(file: &Path) -> Result<(File, Metadata)> {
     if meta.is_file() { Ok((opened, meta)) } else { Err(no_object(file)) }
 }
 
-/// A path that runs through a file names nothing, as in an object store.
+/// Maps `NotADirectory` to `NotFound`, to match object stores.
 fn absent(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::NotADirectory => io::Error::new(io::ErrorKind::NotFound, error),
@@ -154,7 +154,7 @@ fn no_object(file: &Path) -> Error {
     Error::not_found(format!("{} is a directory, not an object", file.display()))
 }
 
-/// The next bytes of a body that are written together; none at its end.
+/// Collects the next batch of chunks to write, which is empty at the end of the body.
 async fn piece(body: &mut Fuse<ByteStream>) -> Result<Vec<Bytes>> {
     let mut gather = body::Gather::new();
     while gather.bytes() < WRITE_BYTES {
@@ -164,7 +164,7 @@ async fn piece(body: &mut Fuse<ByteStream>) -> Result<Vec<Bytes>> {
     Ok(gather.take())
 }
 
-/// Write `body` into the pending object, reading the next piece while the last one is written.
+/// Writes `body` to the pending object, reading the next batch while the previous one is written.
 async fn feed(body: ByteStream, mut pending: Kept<Pending>, threads: &Threads) -> Result<Kept<Pending>> {
     let mut body = body.fuse();
     let mut next = piece(&mut body).await;
@@ -173,7 +173,7 @@ async fn feed(body: ByteStream, mut pending: Kept<Pending>, threads: &Threads) -
             Ok(chunks) if chunks.is_empty() => return Ok(pending),
             Ok(chunks) => chunks,
             Err(error) => {
-                // Here, so that the temporary file is gone when the caller hears of it.
+                // Remove the temporary file before the caller sees the error.
                 threads.run(move || pending.take().map(drop)).await.ok();
                 return Err(error);
             }
@@ -308,7 +308,7 @@ mod tests {
     async fn a_directory_that_does_not_answer_is_named_after_a_while() {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("a");
-        // Whoever opens a pipe that nobody writes to stands still, as on a mount whose server is gone.
+        // Opening a FIFO without a writer blocks, like a call on a dead network mount.
         assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
         let store = LocalStore::open(dir.path(), &access(dir.path())).unwrap().within(Duration::from_millis(50));
         let error = store.get("a", None).await.err().unwrap();
@@ -359,16 +359,16 @@ mod tests {
             path
         };
         let left = |folder: &str| leave(folder, &writer::tests::name_of_a_dead_writer());
-        // By a put, with the same process's own file beside it.
+        // A put removes the dead writer's file and keeps this process's own.
         let (dead, own) = (left("a"), leave("a", &writer::name()));
         store.put("a/x", body::from_bytes("x"), PutOptions::default()).await.unwrap();
         assert!(!dead.exists() && own.exists());
-        // By the delete of the last object, in a folder this store knows already: the folder goes too.
+        // Deleting the last object of an already cached folder removes the abandoned file and the folder.
         store.put("b/x", body::from_bytes("x"), PutOptions::default()).await.unwrap();
         let dead = left("b");
         store.delete("b/x", false).await.unwrap();
         assert!(!dead.exists() && !dir.path().join("b").exists());
-        // Never by a listing: it may be that of a repository that must not be written.
+        // A listing removes nothing, because the repository may be read-only.
         let (deep, kept) = (left("c/d"), leave("e", &writer::name()));
         let listed: Vec<_> = store.list("").await.unwrap().try_collect().await.unwrap();
         assert_eq!(listed.iter().map(|object| object.path.as_str()).collect::<Vec<_>>(), ["a/x"]);

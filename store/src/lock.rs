@@ -1,4 +1,4 @@
-//! Object Lock: what protects an object from deletion, and its form on the wire.
+//! Object Lock types, which protect objects from deletion, and their protobuf conversions.
 
 use coffer_proto::v1;
 use coffer_stdx::Error;
@@ -8,25 +8,25 @@ use coffer_stdx::Error;
 pub enum LockMode {
     /// Accounts with `s3:BypassGovernanceRetention`. Coffer never uses that permission.
     Governance,
-    /// Nobody.
+    /// No account can lift the retention.
     Compliance,
 }
 
-/// The storage refuses to delete an object version before a given time.
+/// A period during which the storage refuses to delete an object version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retention {
-    /// Who can lift it.
+    /// Who can lift the retention early.
     pub mode: LockMode,
-    /// Milliseconds since 1970 UTC, by the storage's clock.
+    /// End of the retention, in milliseconds since the Unix epoch by the storage's clock.
     pub until_ms: u64,
 }
 
 /// The locks on the current version of an object.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LockState {
-    /// Still reported after it has expired.
+    /// The retention, if any. Still reported after it has expired.
     pub retention: Option<Retention>,
-    /// A lock without an end. Coffer respects it but never sets it.
+    /// Whether a legal hold, an indefinite lock, is set. Coffer respects it but never sets it.
     pub legal_hold: bool,
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Objects in a map.
+/// An in-memory store backed by a map.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     objects: Mutex<BTreeMap<String, (Bytes, u64)>>,
@@ -89,7 +89,6 @@ impl Store for MemoryStore {
                 Some((name, _)) => found.push(Child::Folder(format!("{folder}{name}"))),
             }
         }
-        // "a/x", "a-b/y" and "a/z" lie in that order: a folder's objects need not follow each other.
         found.sort_by(|a, b| a.path().cmp(b.path()));
         found.dedup_by(|a, b| matches!((&*a, &*b), (Child::Folder(a), Child::Folder(b)) if a == b));
         Ok(stream::iter(found.into_iter().map(Ok)).boxed())

@@ -1,4 +1,4 @@
-//! A store that counts what it is given and throws it away: the sink of throughput measurements.
+//! A store that counts and discards the bytes it receives, for throughput measurements.
 
 use crate::{ByteStream, ChildStream, ObjectInfo, ObjectStream, PutOptions, Store, path};
 use async_trait::async_trait;
@@ -7,7 +7,7 @@ use coffer_stdx::{Error, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::ops::Range;
 
-/// Keeps nothing.
+/// A store that discards all data.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NullStore;
 

@@ -1,4 +1,4 @@
-//! A storage description becomes a store: the only place that names backends.
+//! Opens a store from a storage spec. This is the only module that selects a backend.
 
 use crate::hdfs::HdfsStore;
 use crate::limited::Limited;
@@ -15,16 +15,16 @@ use coffer_stdx::{Error, Result};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Memory for the parts of uploads of one store that shares no budget.
+/// Memory budget for upload parts, for a store opened without a shared budget.
 const PARTS_BYTES: u64 = 64 << 20;
 
-/// Open the store that `spec` describes. Nothing is connected yet, so a wrong address shows on first use; a wrong
-/// description shows here. Call it within a tokio runtime.
+/// Opens the store that `spec` describes, without connecting. An invalid spec fails here; a wrong address fails on
+/// first use. Must be called within a tokio runtime.
 pub fn open(spec: &StorageSpec, access: &LocalAccess) -> Result<Arc<dyn Store>> {
     open_within(spec, access, &Budget::new(PARTS_BYTES))
 }
 
-/// [`open`], with the parts of uploads taken from a budget that other stores share.
+/// Like [`open`], but reserves memory for upload parts from the shared budget `parts`.
 pub fn open_within(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {
     if !spec.master_key.is_empty() {
         return Err(Error::bug("a storage description was opened with its master key still in it"));
@@ -34,19 +34,20 @@ pub fn open_within(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> 
         return Ok(Arc::new(Retrying::new(Arc::new(remote), Policy::CALL)));
     }
     let store = direct(spec, access, parts)?;
-    // The few bytes of a statement do not queue behind those of jobs.
+    // Statements, which set `patience_ms`, move few bytes and skip the rate limit so as not to queue behind jobs.
     Ok(match spec.limit.as_ref().filter(|_| spec.patience_ms == 0) {
         Some(limit) => Arc::new(Limited::new(store, [Limits::of_process().learn(limit)])),
         None => store,
     })
 }
 
-/// [`open`] beside the runtime's own threads: whoever looks at a directory on a mount whose server is gone stands still.
+/// Like [`open`], but opens local directories on a blocking thread, because a dead network mount would hang the
+/// runtime.
 pub async fn open_aside(spec: &StorageSpec, access: &LocalAccess) -> Result<Arc<dyn Store>> {
     open_within_aside(spec, access, &Budget::new(PARTS_BYTES)).await
 }
 
-/// [`open_within`], likewise.
+/// Like [`open_nonblocking`], with a shared budget as in [`open_with_budget`].
 pub async fn open_within_aside(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {
     let directory = spec.location.strip_prefix("file://").unwrap_or(&spec.location);
     if !directory.starts_with('/') || !spec.brokers.is_empty() {
@@ -57,7 +58,6 @@ pub async fn open_within_aside(spec: &StorageSpec, access: &LocalAccess, parts: 
     threads.run(move || open_within(&spec, &access, &parts)).await
 }
 
-/// The store of a location, opened here.
 fn direct(spec: &StorageSpec, access: &LocalAccess, parts: &Budget) -> Result<Arc<dyn Store>> {
     let location = spec.location.as_str();
     match location.split_once("://") {

@@ -1,22 +1,22 @@
-//! Paths of objects: relative, `/`-separated, no empty segment, no `.` or `..`, so that no path leaves its location.
-//! Everything else may appear in a name, spaces, `%2F` and leading dots included.
+//! Object path rules: relative, `/`-separated, with no empty, `.` or `..` segment, so that no path escapes its
+//! location. Names may contain spaces, `%2F` and leading dots.
 
 use coffer_stdx::{Error, Result};
 
-/// How names of temporary files begin; no segment of an object path may.
+/// The prefix of temporary file names. No segment of an object path may start with it.
 pub const TEMPORARY: &str = ".coffer-tmp-";
 
-/// Longest path, bytes. S3 allows 1024 for location and path together.
+/// Maximum path length in bytes. S3 allows 1024 for location and path together.
 pub const MAX_PATH_BYTES: usize = 900;
-/// Longest segment, bytes; what Linux file systems allow less room for a temporary suffix.
+/// Maximum segment length in bytes: the Linux file name limit minus room for a temporary suffix.
 pub const MAX_SEGMENT_BYTES: usize = 200;
 
-/// Check the path of an object.
+/// Validates an object path.
 pub fn check(path: &str) -> Result<()> {
     fault(path).map_or(Ok(()), |fault| Err(Error::invalid(format!("object path '{}' {fault}", path.escape_debug()))))
 }
 
-/// Why `path` is not the path of an object.
+/// The reason why `path` is not a valid object path, or `None` if it is valid.
 pub(crate) fn fault(path: &str) -> Option<&'static str> {
     if path.is_empty() {
         Some("is empty")
@@ -29,12 +29,12 @@ pub(crate) fn fault(path: &str) -> Option<&'static str> {
     }
 }
 
-/// Check the path of a folder: that of an object, or `""` for the location itself.
+/// Validates a folder path: a valid object path, or `""` for the location itself.
 pub fn check_prefix(prefix: &str) -> Result<()> {
     if prefix.is_empty() { Ok(()) } else { check(prefix) }
 }
 
-/// `prefix/name`, or just `name` below the location itself.
+/// Returns `prefix/name`, or just `name` if `prefix` is empty.
 pub fn join(prefix: &str, name: &str) -> String {
     if prefix.is_empty() { name.to_owned() } else { format!("{prefix}/{name}") }
 }

@@ -1,10 +1,10 @@
-//! Whether something gets on. Slow is no fault, however many share a line or a disk; standing still is one.
+//! Stall detection. Slow progress on a shared link or disk is acceptable; no progress at all is a failure.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// When something last got on.
+/// Tracks the time of the last progress.
 #[derive(Debug)]
 pub(crate) struct Pulse {
     begun: Instant,
@@ -12,17 +12,16 @@ pub(crate) struct Pulse {
 }
 
 impl Pulse {
-    /// It got on just now.
+    /// Creates a timer whose last progress is now.
     pub(crate) fn new() -> Pulse {
         Pulse { begun: Instant::now(), last_ms: AtomicU64::new(0) }
     }
 
-    /// It got on.
     pub(crate) fn beat(&self) {
         self.last_ms.fetch_max(self.begun.elapsed().as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Ends when nothing has got on for `limit`, of which only the time from now on counts.
+    /// Completes once there has been no progress for `limit`. Time before this call does not count.
     pub(crate) async fn stopped(&self, limit: Duration) {
         let mut since = Instant::now();
         loop {

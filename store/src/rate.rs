@@ -1,11 +1,11 @@
-//! How fast bytes may pass: limits in bytes per second that many streams share and that change while they run.
+//! Rate limits in bytes per second, shared by many streams and adjustable while they run.
 //!
-//! A [`Rate`] lets a chunk pass when the chunks before it are paid for, so that a chunk may be larger than what a second
-//! allows and the average still holds. Streams pass in turn. A new limit is felt at once, also by those that wait.
+//! A [`Rate`] is a token bucket that may go into debt: a chunk passes once the chunks before it are paid for. So a
+//! chunk may exceed one second's allowance and the average still holds. Streams are served in FIFO order. A new limit
+//! applies immediately, including to waiting streams.
 //!
-//! [`Limits`] knows the limits of repositories by key. They come with every request and with the messages of the leading
-//! frontend; of two for one key the one with the higher version holds. Nothing is kept over a restart: the next request
-//! or message brings it again.
+//! [`Limits`] holds the repository limits by key. They arrive with every request and with the leader's messages, and
+//! the highest version for a key wins. Nothing is persisted; after a restart the next request or message restores them.
 
 use coffer_proto::v1::{LimitInUse, RateLimit};
 use std::collections::BTreeMap;
@@ -15,16 +15,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Keys known at once; those that nobody uses go first.
+/// Maximum number of tracked keys. Unused keys are evicted when it is reached.
 const MAX_KEYS: usize = 4_096;
-/// What may pass at once after a pause, as a part of a second.
+/// The burst allowed after an idle period, in seconds' worth of the rate.
 const BURST_SECONDS: f64 = 0.1;
-/// A limit that nothing passed for so long is not in use: longer than the pauses between the objects of a job.
+/// A limit counts as unused after this long without traffic. Longer than the pauses between a job's objects.
 const IN_USE: Duration = Duration::from_secs(5);
-/// Longest sleep in one go; a limit of a few bytes per second must not overflow the clock.
+/// Cap on a single sleep, so that a limit of a few bytes per second cannot overflow the clock.
 const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 
-/// Bytes per second, shared by everything that holds it.
+/// A rate limit in bytes per second, shared by all its users.
 #[derive(Debug)]
 pub struct Rate {
     limited: AtomicBool,
@@ -33,14 +33,14 @@ pub struct Rate {
     changed: Notify,
 }
 
-/// What a rate allows at a moment. Pure.
+/// The token bucket behind a `Rate`. The caller supplies the time.
 #[derive(Debug, Clone, Copy)]
 struct Meter {
     per_second: u64,
-    /// Bytes that may pass now; below zero while those that passed are not paid for.
+    /// Bytes that may pass now; negative while earlier chunks are not yet paid for.
     balance: f64,
     at: Instant,
-    /// When somebody last wanted to pass while there was a limit.
+    /// When a stream last asked to send while a limit was set.
     used: Option<Instant>,
 }
 
@@ -49,7 +49,6 @@ impl Meter {
         Meter { per_second: 0, balance: 0.0, at: now, used: None }
     }
 
-    /// Take in the time since the last look.
     fn settle(&mut self, now: Instant) {
         let rate = self.per_second as f64;
         let earned = now.saturating_duration_since(self.at).as_secs_f64() * rate;
@@ -59,12 +58,11 @@ impl Meter {
 
     fn set(&mut self, now: Instant, per_second: u64) {
         self.settle(now);
-        // Debt from a time without a limit there is none.
         self.balance = if self.per_second == 0 { 0.0 } else { self.balance };
         self.per_second = per_second;
     }
 
-    /// Let `bytes` pass, or say how long they must wait.
+    /// Charges `bytes` and returns `None`, or returns how long the caller must wait first.
     fn pay(&mut self, now: Instant, bytes: u64) -> Option<Duration> {
         if self.per_second == 0 {
             return None;
@@ -98,7 +96,7 @@ impl Default for Rate {
 }
 
 impl Rate {
-    /// Change the limit; 0 lifts it.
+    /// Sets the limit; 0 removes it.
     pub fn set(&self, per_second: u64) {
         let mut meter = lock(&self.meter);
         if meter.per_second != per_second {
@@ -108,14 +106,14 @@ impl Rate {
         }
     }
 
-    /// The limit; 0: none.
+    /// The limit in bytes per second; 0 means unlimited.
     pub fn per_second(&self) -> u64 {
         lock(&self.meter).per_second
     }
 
-    /// Whether bytes passed a moment ago, or wait.
+    /// Whether bytes passed recently or are waiting.
     fn is_in_use(&self) -> bool {
-        // Who waits has the turn.
+        // A waiting stream holds the `turn` lock.
         lock(&self.meter).is_in_use(Instant::now()) || self.turn.try_lock().is_err()
     }
 
@@ -128,7 +126,7 @@ impl Rate {
         loop {
             let changed = self.changed.notified();
             tokio::pin!(changed);
-            // From here on no change is missed.
+            // Register before checking, so that no limit change is missed.
             changed.as_mut().enable();
             let Some(wait) = lock(&self.meter).pay(Instant::now(), bytes) else { return };
             tokio::select! {
@@ -139,17 +137,17 @@ impl Rate {
     }
 }
 
-/// The two directions of one limit.
+/// The upload and download rates of one limit.
 #[derive(Debug, Default)]
 pub struct Pair {
-    /// Into the storage.
+    /// The rate for writes to the storage.
     pub upload: Rate,
-    /// Out of the storage.
+    /// The rate for reads from the storage.
     pub download: Rate,
 }
 
 impl Pair {
-    /// Change both; 0 lifts one.
+    /// Sets both rates in bytes per second; 0 removes that limit.
     pub fn set(&self, upload: u64, download: u64) {
         self.upload.set(upload);
         self.download.set(download);
@@ -169,13 +167,13 @@ struct Known {
 }
 
 impl Limits {
-    /// The limits of this process: for storages that it opens without a broker.
+    /// The process-wide limits, used for stores opened without a broker.
     pub fn of_process() -> &'static Limits {
         static PROCESS: LazyLock<Limits> = LazyLock::new(Limits::default);
         &PROCESS
     }
 
-    /// Take in what a request or a message says, unless something newer is known; what holds now.
+    /// Applies `limit` unless an equal or newer version is known. Returns the rates for its key.
     pub fn learn(&self, limit: &RateLimit) -> Arc<Pair> {
         let mut known = lock(&self.known);
         if known.len() >= MAX_KEYS && !known.contains_key(&limit.key) {
@@ -191,7 +189,7 @@ impl Limits {
         Arc::clone(&entry.pair)
     }
 
-    /// Which limits have something to do.
+    /// The limits that had recent traffic, per direction.
     pub fn in_use(&self) -> Vec<LimitInUse> {
         let known = lock(&self.known);
         let all = known.iter().map(|(key, entry)| LimitInUse {
@@ -204,7 +202,7 @@ impl Limits {
 }
 
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics while it holds one of these with a value half changed.
+    // Poisoning is harmless: no code panics while changing a value under these locks.
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -228,7 +226,7 @@ mod tests {
                     Some(wait) => now += wait.max(Duration::from_nanos(1)),
                 }
             }
-            // The last chunk is paid for by those that come after it.
+            // The last chunk passes on credit, so it adds no wait.
             let paid = (passed - chunk) as f64 / 1_000.0;
             let took = (now - start).as_secs_f64();
             assert!((paid - 1.0..paid + 1.0).contains(&took), "{chunk}: {took} s for {paid} s");

@@ -1,13 +1,13 @@
-//! A store behind brokers: the client side of broker.proto.
+//! A store accessed through brokers: the client side of broker.proto.
 //!
-//! Every request names location and properties, so any broker of the list can serve it; [`brokers`] chooses. Every chunk
-//! carries its CRC32C and the whole object does, so that nothing a wire or a broker garbles becomes an object. Bytes that
-//! were changed on the way are no fault of the object: the error is one that may pass, and names both ends of the way.
+//! Every request carries the location and properties, so any listed broker can serve it; [`brokers`] picks one. Each
+//! chunk and the whole object carry a CRC32C, so bytes corrupted by the network or a broker never become an object.
+//! Such corruption is a transient error that names both ends of the connection.
 //!
-//! A small object that may replace another goes as one message: putting it twice has the same outcome, so that every
-//! broker may be tried. All others are announced first and their bytes go to one broker.
+//! A small object that may overwrite another is sent as one idempotent message, which can be retried on any broker. All
+//! other objects are announced first and streamed to a single broker.
 //!
-//! A crash of this process ends the stream without its finish message, and the broker throws the bytes away.
+//! If this process crashes, the stream ends without its finish message and the broker discards the bytes.
 
 mod brokers;
 mod setbacks;
@@ -33,11 +33,11 @@ use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 use upload::Upload;
 
-/// For one answer, or the first message of a stream; longer than a broker's own retries take.
+/// Timeout for a unary response or a stream's first message. Longer than the broker's own retries.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-/// For a broker to have memory for one more object.
+/// Timeout for a broker to admit a put, which may wait for memory.
 const READY_WITHIN: Duration = Duration::from_secs(600);
-/// For the removal of a folder, which is many requests to the storage.
+/// Timeout for deleting a folder, which takes many storage requests.
 const REMOVE_WITHIN: Duration = Duration::from_secs(600);
 
 /// A location reached through brokers.
@@ -57,7 +57,7 @@ impl fmt::Debug for RemoteStore {
 }
 
 impl RemoteStore {
-    /// The location of `spec` through its brokers; connects when first used. Call it within a tokio runtime.
+    /// Opens the location of `spec` through its brokers, connecting lazily. Must be called within a tokio runtime.
     pub fn open(spec: &v1::StorageSpec) -> Result<RemoteStore> {
         let brokers = Brokers::open(&spec.location, &spec.brokers)?;
         if brokers.is_empty() {
@@ -71,7 +71,7 @@ impl RemoteStore {
         v1::PathRequest { storage: Some(self.storage.clone()), path: path.to_owned(), one_level: false }
     }
 
-    /// Sends a request that has one answer, trying the brokers in turn.
+    /// Sends a unary request, trying the brokers in turn.
     async fn call<M: Clone, T, F>(
         &self,
         message: M,
@@ -103,12 +103,12 @@ impl RemoteStore {
         }
         match body::whole(body, SMALL_OBJECT_BYTES).await? {
             Whole::All(data) => self.put_whole(storage, path, data).await,
-            // More than was announced.
+            // The body is longer than its length hint.
             Whole::More(body) => self.put_along(storage, path, body, PutOptions { length_hint: None, ..options }).await,
         }
     }
 
-    /// Put a small object, whole.
+    /// Puts a small object in a single message.
     async fn put_whole(&self, storage: &v1::StorageSpec, path: &str, data: Bytes) -> Result<ObjectInfo> {
         let message = v1::PutObject {
             storage: Some(storage.clone()),
@@ -128,7 +128,7 @@ impl RemoteStore {
         Ok(info(answer.into_inner()))
     }
 
-    /// Put an object whose bytes may be many, or which must be new.
+    /// Puts an object as a stream. Used for large objects and for `create_new`.
     async fn put_along(
         &self,
         storage: &v1::StorageSpec,
@@ -153,7 +153,7 @@ impl RemoteStore {
             },
         );
         let answer = asked.await;
-        // When our own body failed, the broker only knows that the stream broke off.
+        // Prefer the body's own error; the broker only saw the stream end early.
         if let Some(fault) = upload.fault() {
             return Err(fault);
         }
@@ -184,7 +184,7 @@ fn info(info: v1::ObjectInfo) -> ObjectInfo {
     ObjectInfo { path: info.path, bytes: info.bytes, modified_ms: info.modified_ms }
 }
 
-/// A stream of messages as a stream of ours, errors under the broker's name.
+/// Converts a message stream's statuses to errors that name the broker.
 fn answers<T: Send + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
     broker: &str,
@@ -193,7 +193,7 @@ fn answers<T: Send + 'static>(
     messages.map(move |message| message.map_err(|status| error_of(&status, &broker))).boxed()
 }
 
-/// Check one chunk and hand its bytes on; `next` is the offset it must have. The object is asked for again from there.
+/// Verifies a chunk's offset and CRC32C, and advances `next`. After an error, a retry resumes at `next`.
 fn checked(chunk: v1::ReadChunk, next: &mut u64, broker: &str) -> Result<Bytes> {
     let garbled = |what: String| {
         Error::unavailable(format!(
@@ -289,7 +289,7 @@ impl Store for RemoteStore {
         );
         match asked.await.context(|| format!("list '{prefix}'")) {
             Ok((answer, broker)) => Ok(answers(answer.into_inner(), &broker.name).map_ok(Into::into).boxed()),
-            // A broker of an earlier release.
+            // An older broker does not support ListEntries.
             Err(error) if error.kind() == ErrorKind::NotSupported => {
                 crate::plain_entries(self, prefix, recursive).await
             }
@@ -361,7 +361,7 @@ impl Store for RemoteStore {
     }
 }
 
-/// Follow a put: let its bytes go when the broker is ready for them, until the object is stored.
+/// Drives a put's responses: signals `go` when the broker is ready, then waits until the object is stored.
 async fn stored(
     answers: impl Future<Output = Result<Messages<v1::WriteAnswer>, Status>>,
     go: oneshot::Sender<()>,
@@ -373,14 +373,14 @@ async fn stored(
     };
     let (mut answer, mut answers) = answer_within(READY_WITHIN, first).await?;
     if let Some(v1::WriteAnswer { kind: Some(Kind::Ready(_)) }) = answer {
-        // Whether anybody still listens shows in the next answer.
+        // If the receiver is gone, the next response reports the failure.
         let _ = go.send(());
         answer = answers.try_next().await?;
     }
     match answer {
         Some(v1::WriteAnswer { kind: Some(Kind::Done(stored)) }) => {
-            // To the very end, which follows at once: a stream that is dropped before counts as reset, and a connection
-            // with a thousand of those is closed by the transport. The object is stored whatever comes here.
+            // Read to the end of the stream, which follows immediately. Dropping it early counts as a reset, and the
+            // transport closes a connection after about 1000 resets. The object is stored regardless of this result.
             let _ = answers.try_next().await;
             Ok(stored)
         }
@@ -393,7 +393,8 @@ fn late(limit: Duration) -> Status {
     coffer_proto::status::to_status(&Error::timeout(message))
 }
 
-/// Wait for the head of a stream. Its end has no deadline: keep-alive finds dead peers, and a long stream is no fault.
+/// Waits up to `limit` for a stream to start. The rest has no deadline: streams may be long, and keep-alive detects
+/// dead peers.
 async fn answer_within<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     tokio::time::timeout(limit, call).await.unwrap_or_else(|_| Err(late(limit)))
 }

@@ -1,10 +1,10 @@
-//! Wrapper: try again what failed for a transient reason, where trying again is safe.
+//! A store wrapper that retries transient failures where that is safe.
 //!
-//! - `get`, `stat`, `list`, `children`, `delete` and the Object Lock calls change nothing when repeated. A body that breaks off is taken up again at the
-//!   byte where it broke: objects are immutable, and readers check what they read. A listing that breaks off is begun again,
-//!   and what it gave before is passed over (`listing`).
-//! - `put` has consumed its body, and a `rename` that was carried out but not answered would fail the second time;
-//!   both go through once, and the caller, who can rebuild them, decides.
+//! - `get`, `stat`, `list`, `children`, `delete` and the Object Lock calls are idempotent and are retried. An
+//!   interrupted body resumes at the failed offset, which is safe because objects are immutable and readers verify what
+//!   they read. An interrupted listing restarts and skips the entries already yielded (`listing`).
+//! - `put` consumes its body, and a `rename` whose response was lost would fail if repeated. Both are attempted once,
+//!   and the caller decides whether to retry.
 
 mod listing;
 
@@ -18,13 +18,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// No call is tried again that would end later than this: who waits for an answer wants to hear of a fault. A body that is
-/// under way is given more.
+/// Time limit for retries, so that a waiting caller gets the error promptly. A retry that could not finish within it is
+/// not started. Resuming a body may take longer.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(18);
-/// Times one body may break off without a byte in between.
+/// Maximum consecutive interruptions of a body without progress.
 const BREAKS: u32 = 3;
 
-/// A store that is patient.
+/// A store wrapper that retries transient failures.
 #[derive(Debug)]
 pub struct Retrying {
     inner: Arc<dyn Store>,
@@ -32,13 +32,13 @@ pub struct Retrying {
 }
 
 impl Retrying {
-    /// Follow `policy` in front of `inner`.
+    /// Wraps `inner`, retrying according to `policy`.
     pub fn new(inner: Arc<dyn Store>, policy: Policy) -> Retrying {
         Retrying { inner, policy }
     }
 }
 
-/// A body under way.
+/// A body being read, with the state needed to resume it.
 struct Reading {
     inner: Arc<dyn Store>,
     policy: Policy,

@@ -1,18 +1,17 @@
-//! A bucket of an S3-compatible service, or a prefix of one, as a store.
+//! A store backed by an S3-compatible bucket, or a prefix of one.
 //!
-//! An object is visible when its single request, or the completion of its parts, was answered; services promise that it
-//! is durable then. A put that fails or is given up aborts its upload; only a crash leaves parts behind, which no
-//! listing shows and which `sweep` removes a week later.
+//! An object is visible and durable once its single request or multipart completion succeeds. A failed or cancelled put
+//! aborts its upload. Only a crash leaves parts behind, which listings do not show and `sweep` removes a week later.
 //!
 //! `create_new` sends a HEAD and then a put with `If-None-Match: *`. On a service that ignores or rejects the condition
 //! (`dialect`), two simultaneous puts may both succeed.
 //!
-//! Retries are ours (the SDK's are off): single requests here and in the wrapper that `open` adds, parts in `upload`.
-//! A service that does not answer is given up after less than twenty seconds; one that is slow with bytes is not, as long as
-//! they move (`moving`).
+//! The SDK's retries are disabled. Single requests are retried here and in the wrapper that `open` adds, and parts in
+//! `upload`. An unresponsive service fails a call in under 20 s; a slow transfer continues as long as it makes progress
+//! (`moving`).
 //!
-//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `buffers` | `cut`, `client`, `dialect`,
-//! `moving` | `copy`, `listing`, `locks`, `sweep`, `upload`.
+//! Modules, bottom to top: `names`, `schemes`, `transport` | `settings`, `failure`, `parts` | `buffers` | `cut`,
+//! `client`, `dialect`, `moving` | `copy`, `listing`, `locks`, `sweep`, `upload`.
 
 mod buffers;
 mod client;
@@ -58,30 +57,30 @@ use tokio::sync::OnceCell;
 use upload::Upload;
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
-/// For a request without a body, and the head of an answer.
+/// Timeout for a request without a body, up to the response headers.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
-/// No small request is tried again that would end later than this.
+/// Time limit for retrying a small request. A retry that could not finish within it is not started.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(18);
-/// For requests that make the service copy or join bytes.
+/// Timeout for requests in which the service copies an object or assembles parts.
 const WORK_WITHIN: Duration = Duration::from_secs(300);
-/// Usual value of [`Scale::stall`].
+/// Default for [`Scale::stall`].
 const STALL: Duration = Duration::from_secs(60);
-/// Objects removed by one request; what S3 takes.
+/// S3's maximum number of objects per batch delete.
 const DELETE_AT_ONCE: usize = 1_000;
-/// Single removals under way, where a service cannot remove many at once.
+/// Concurrent single deletes, for services without batch delete.
 const DELETES_UNDER_WAY: usize = 16;
 /// The largest object S3 copies by one request.
 const LARGEST_COPY: u64 = 5 << 30;
 
-/// In what sizes objects are handled, and with how much patience. A service with other limits than Amazon's needs other ones,
-/// and so does a test that shows on a small scale what happens to large objects.
+/// Size thresholds and the stall timeout. Adjustable for services whose limits differ from AWS, and for tests that
+/// exercise large-object code with small objects.
 #[derive(Debug, Clone, Copy)]
 pub struct Scale {
-    /// Bytes of the first parts of an upload; what is shorter goes by a single request.
+    /// The initial part size in bytes. Smaller objects are sent in a single request.
     pub smallest_part: usize,
-    /// The largest object copied by one request; larger ones are read and written again for a rename.
+    /// The largest object that a rename copies server-side. Larger ones are downloaded and uploaded again.
     pub largest_copy: u64,
-    /// How long the bytes of a request or of an answer may stand still.
+    /// How long a request or response body may go without progress.
     pub stall: Duration,
 }
 
@@ -91,7 +90,7 @@ impl Default for Scale {
     }
 }
 
-/// A bucket, or a prefix of one.
+/// A store backed by an S3 bucket, or a prefix of one.
 #[derive(Debug, Clone)]
 pub struct S3Store {
     inner: Arc<Inner>,
@@ -108,17 +107,17 @@ struct Inner {
 }
 
 impl S3Store {
-    /// For small requests; below twenty seconds against a host that does not answer.
+    /// Retry policy for small requests. Fails in under 20 s against an unresponsive host.
     pub const RETRY: Policy = Policy { attempts: 4, first_ms: 200, max_ms: 2_000 };
-    /// For requests that carry bytes, and end them: a service that asks to slow down is given time.
+    /// Retry policy for uploads and completions, long enough to outlast throttling.
     const PATIENT: Policy = Policy { attempts: 7, first_ms: 200, max_ms: 5_000 };
 
-    /// The location of `spec`; parts of uploads take their memory from `parts`.
+    /// Opens the location of `spec`. Upload parts reserve their memory from `parts`.
     pub fn open(spec: &StorageSpec, parts: &Budget) -> Result<S3Store> {
         S3Store::open_with(spec, parts, Scale::default())
     }
 
-    /// [`S3Store::open`] on another scale than that which fits Amazon's service.
+    /// Like [`S3Store::open`], with a custom [`Scale`] instead of the AWS defaults.
     pub fn open_with(spec: &StorageSpec, parts: &Budget, scale: Scale) -> Result<S3Store> {
         let settings = Settings::parse(spec)?;
         let swept = AtomicBool::new(false);
@@ -127,8 +126,8 @@ impl S3Store {
         Ok(S3Store { inner: Arc::new(inner) })
     }
 
-    /// Abort the uploads below the location that began more than `older` ago and were neither completed nor aborted; how
-    /// many those were. A location that is a whole bucket is swept as a whole.
+    /// Aborts unfinished multipart uploads below the location that started more than `older` ago, and returns their
+    /// number. A location without a prefix sweeps the whole bucket.
     pub async fn sweep(&self, older: Duration) -> Result<u64> {
         self.inner.sweep(&self.inner.folder("")?, older).await
     }
@@ -191,12 +190,13 @@ impl Inner {
         Ok(ObjectInfo { path: path.to_owned(), bytes, modified_ms: milliseconds(head.last_modified()) })
     }
 
-    /// The same within a call that is not tried again as a whole.
+    /// `stat` with retries, for use inside calls that are not retried as a whole.
     async fn stat_patiently(&self, path: &str) -> Result<ObjectInfo> {
         S3Store::RETRY.run_within(GIVE_UP_AFTER, || self.stat(path)).await
     }
 
-    /// Why an object is refused, which only the answers to other requests than HEAD say; none when this one is not.
+    /// Finds out why a HEAD was rejected by sending a one-byte GET, whose errors have a body. `None` if the GET is
+    /// allowed.
     async fn told(&self, key: &str) -> Option<Failure> {
         let get = self.client().await.get_object().bucket(&self.settings.bucket).key(key).range("bytes=0-0");
         let failure = answered(&self.request("look at", key), ANSWER_WITHIN, get.send()).await.err()?;
@@ -215,7 +215,7 @@ impl Inner {
 
     async fn delete_many(&self, objects: Vec<ObjectInfo>) -> Result<()> {
         match self.delete_batch(&objects).await {
-            // Not every service knows the request or takes the digest the SDK sends with it.
+            // Some services do not support batch delete, or reject the digest that the SDK sends with it.
             Err(error) if matches!(error.kind(), ErrorKind::Invalid | ErrorKind::NotSupported) => {
                 tracing::debug!(%error, "objects are removed one by one");
             }
@@ -245,7 +245,6 @@ impl Inner {
     }
 }
 
-/// Wait for an answer, but not for ever.
 async fn answered<T, E>(
     request: &Request,
     limit: Duration,
@@ -294,7 +293,7 @@ impl Store for S3Store {
         let request = self.inner.request("get", &key);
         let body = match answered(&request, ANSWER_WITHIN, get.set_range(header).send()).await {
             Ok(answer) => answer.body,
-            // Nothing lies at or past the end.
+            // A range that starts at or past the end is empty.
             Err(failure) if failure.code == "InvalidRange" => return Ok(stream::empty().boxed()),
             Err(failure) => return Err(failure.into()),
         };
@@ -337,7 +336,7 @@ impl Store for S3Store {
         Ok(())
     }
 
-    /// A copy and a removal: a crash between the two leaves both.
+    /// Copies, then deletes. A crash in between leaves both objects.
     async fn rename(&self, from: &str, to: &str) -> Result<()> {
         let (inner, source, target) = (&self.inner, self.inner.key(from)?, self.inner.key(to)?);
         let bytes = inner.stat_patiently(from).await?.bytes;
@@ -347,7 +346,7 @@ impl Store for S3Store {
         if bytes <= inner.scale.largest_copy {
             inner.copy(&source, &target).await?;
         } else {
-            // Copies in parts on the side of the service are rarely used, and one known server aborts on them.
+            // Avoid server-side multipart copy: it is rarely used, and one known server aborts on it.
             let options = PutOptions { length_hint: Some(bytes), ..PutOptions::default() };
             self.put(to, self.get(from, None).await?, options).await?;
         }

@@ -1,8 +1,8 @@
-//! The contract every store must pass; tests run it against each backend and each way to reach it.
+//! The contract test suite that every store must pass. Tests run it against each backend, directly and through brokers.
 //!
-//! A [`Suite`] works below a folder that must be empty and leaves it empty. It reports the first broken promise by case.
-//! What a backend cannot be asked without help (a login that may do nothing, a wire that breaks) is given to the suite by
-//! whoever runs it; without it those cases are left out.
+//! A [`Suite`] works below a folder that must be empty, and leaves it empty. It reports the first violation with the
+//! name of its case. Cases that need extra setup (credentials without permissions, a faulty network) run only if the
+//! caller provides it.
 //!
 //! Modules, bottom to top: `place` | `objects`, `folders`, `load`, `wire` | `network`.
 
@@ -23,14 +23,13 @@ use std::sync::Arc;
 use std::time::Instant;
 use wire::Wire;
 
-/// Objects of the long listing: several pages of every backend.
+/// Number of objects in the long listing, enough for several pages on every backend.
 const NAMES: usize = 10_000;
-/// Bytes of the big object, usually: many parts, more than the buffers on the way.
+/// Default size of the big object: many parts, and larger than all buffers in the path.
 const BIG: u64 = (64 << 20) + 4_321;
-/// Streams at once.
 const STREAMS: usize = 200;
 
-/// The suite, and how much of it.
+/// A configurable run of the contract suite.
 #[derive(Debug)]
 pub struct Suite {
     store: Arc<dyn Store>,
@@ -43,7 +42,6 @@ pub struct Suite {
     only: Option<&'static str>,
 }
 
-/// How much.
 #[derive(Debug, Clone, Copy)]
 struct Sizes {
     names: usize,
@@ -51,7 +49,7 @@ struct Sizes {
     streams: usize,
 }
 
-/// The same location, reached by somebody who may not.
+/// The same location, opened without permission.
 #[derive(Debug, Clone)]
 struct Denied {
     store: Arc<dyn Store>,
@@ -80,52 +78,53 @@ const CASES: [(&str, Case); 17] = [
     ("at_once", |place| Box::pin(load::at_once(place))),
 ];
 
-/// Run every case that needs no help below `folder`.
+/// Runs all cases that need no extra setup, below `folder`.
 pub async fn run(store: Arc<dyn Store>, folder: &str) -> Result<()> {
     Suite::new(store, folder).run().await
 }
 
 impl Suite {
-    /// Everything that needs no help, below `folder`.
+    /// Creates a suite that runs below `folder`, with the cases that need no extra setup.
     pub fn new(store: Arc<dyn Store>, folder: &str) -> Suite {
         let sizes = Sizes { names: NAMES, big: BIG, streams: STREAMS };
         let (wire, denied, only) = (None, None, None);
         Suite { store, folder: folder.to_owned(), sizes, wire, reads_checked: false, silence: false, denied, only }
     }
 
-    /// The size of the big object.
+    /// Sets the size of the big object.
     pub fn big(mut self, bytes: u64) -> Suite {
         self.sizes.big = bytes;
         self
     }
 
-    /// This case alone. Those of a bad wire are left out only when it is one of them.
+    /// Restricts the basic cases to `case`. The network cases are filtered only if `case` is one of them.
     pub fn only(mut self, case: &'static str) -> Suite {
         self.only = Some(case);
         self
     }
 
-    /// The wire that every byte of the store passes through: adds connections that break and bytes that change.
-    /// `reads_checked`: whether a changed byte of a read must be noticed by the store.
+    /// Adds the network fault cases. All of the store's traffic must pass through `wire`. `reads_checked` requires the
+    /// store to detect a corrupted byte in a read.
     pub fn wire(mut self, wire: Arc<Wire>, reads_checked: bool) -> Suite {
         self.wire = Some(wire);
         self.reads_checked = reads_checked;
         self
     }
 
-    /// Add connections that fall silent, which take as long as the store waits for them.
+    /// Adds the stalled connection cases, which take as long as the store's stall timeout.
     pub fn silence(mut self) -> Suite {
         self.silence = true;
         self
     }
 
-    /// The same location for somebody who may not write there, nor, with `reads`, read.
+    /// Adds the permission cases. `store` is the same location without write access and, if `reads` is set, without
+    /// read access.
     pub fn denied(mut self, store: Arc<dyn Store>, reads: bool) -> Suite {
         self.denied = Some(Denied { store, reads });
         self
     }
 
-    /// Run it.
+    /// Runs the selected cases.
     pub async fn run(self) -> Result<()> {
         let wanted: Vec<_> = CASES.iter().filter(|(name, _)| self.only.is_none_or(|only| only == *name)).collect();
         let silent = if self.silence { &network::SILENT[..] } else { &[] };

@@ -1,9 +1,9 @@
-//! Threads for file work below directories, and how long it may stand still.
+//! Runs file I/O on blocking threads, with per-mount limits and a stall timeout.
 //!
-//! Whoever touches a directory on a mount whose server is gone stands still until that comes back, and no thread can be
-//! called off. So who waits for it is told after a while. All directories together have fewer threads than the process,
-//! and each mount has a share of those, so that the threads of a dead one are missing nowhere else. A disk that is slow is
-//! no such case: as long as any work of a mount ends, all wait.
+//! A call on a mount whose server is down blocks until the server returns, and threads cannot be cancelled, so the
+//! caller gets a timeout instead. All mounts together use only part of the process's blocking threads, and each mount
+//! only a share of those, so a dead mount cannot starve other work. A slow disk does not time out as long as any
+//! operation on its mount completes.
 
 mod mounts;
 
@@ -18,16 +18,15 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, JoinHandle};
 
-/// How long nothing may end at a mount. Servers of mounts are back from a restart sooner.
+/// How long a mount may go without completing any operation. Long enough for a file server to restart.
 pub(crate) const STANDSTILL: Duration = Duration::from_secs(120);
-/// Threads of all directories of this process; tokio has 512, and others need some, for instance to look up names.
+/// Thread limit for all mounts together. Tokio has 512 blocking threads, and other work such as DNS lookups needs some.
 const ALL_THREADS: usize = 256;
-/// Threads of one mount, of those.
+/// Thread limit for one mount.
 const MOUNT_THREADS: usize = 64;
-/// Mounts named by an error.
+/// Maximum number of mounts named in an error.
 const MOST_NAMED: usize = 3;
 
-/// The threads for one location.
 #[derive(Debug, Clone)]
 pub(crate) struct Threads {
     location: PathBuf,
@@ -36,16 +35,15 @@ pub(crate) struct Threads {
     pool: Arc<Pool>,
 }
 
-/// What one server, or one disk, answers for.
+/// The thread share and progress of one mount.
 #[derive(Debug)]
 struct Mount {
     free: Arc<Semaphore>,
-    /// Pieces of work in threads.
     running: AtomicUsize,
     pulse: Pulse,
 }
 
-/// Threads that all mounts share.
+/// The thread limit that all mounts share.
 #[derive(Debug)]
 struct Pool {
     all: usize,
@@ -54,7 +52,7 @@ struct Pool {
     mounts: Mutex<BTreeMap<PathBuf, Arc<Mount>>>,
 }
 
-/// A thread of a mount's share, and of all.
+/// The permits for one thread: one from the mount's share and one from the pool.
 type Thread = [Option<OwnedSemaphorePermit>; 2];
 
 impl Pool {
@@ -62,8 +60,8 @@ impl Pool {
         Arc::new(Pool { all, share, free: Arc::new(Semaphore::new(all)), mounts: Mutex::default() })
     }
 
-    /// Those for a directory, which all that work on its mount share. On the root file system each location counts for
-    /// itself, because it may be a link to elsewhere.
+    /// Returns the threads for `location`, shared by all locations on its mount. On the root file system each location
+    /// gets its own share, because it may be a symlink to another mount.
     fn threads(self: &Arc<Pool>, location: &Path) -> Threads {
         let name = mounts::mount_of(location).unwrap_or_else(|| location.to_owned());
         // Nothing panics while it holds the lock.
@@ -77,7 +75,7 @@ impl Pool {
         Threads { location: location.to_owned(), standstill: STANDSTILL, mount, pool: Arc::clone(self) }
     }
 
-    /// Who has the threads, the greediest first.
+    /// Describes the mounts that hold the most threads, in descending order.
     fn holders(&self) -> String {
         let mounts = self.mounts.lock().unwrap_or_else(PoisonError::into_inner);
         let running = mounts.iter().map(|(name, mount)| (mount.running.load(Ordering::Relaxed), name));
@@ -90,18 +88,16 @@ impl Pool {
 }
 
 impl Threads {
-    /// Those of this process for a directory.
     pub(crate) fn of(location: &Path) -> Threads {
         static POOL: LazyLock<Arc<Pool>> = LazyLock::new(|| Pool::new(ALL_THREADS, MOUNT_THREADS));
         POOL.threads(location)
     }
 
-    /// The same with another limit.
     pub(crate) fn within(self, standstill: Duration) -> Threads {
         Threads { standstill, ..self }
     }
 
-    /// Run file work, when there is a thread for it.
+    /// Runs blocking file work once a thread is available.
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
         let own = self.patiently(taken(&self.mount.free), || self.silent()).await?;
         let any = self.patiently(taken(&self.pool.free), || self.crowded()).await?;
@@ -109,7 +105,7 @@ impl Threads {
         joined(self.patiently(done, || self.silent()).await?)
     }
 
-    /// Keep something that only threads may end.
+    /// Wraps a value so that it is dropped on one of these threads.
     pub(crate) fn keep<T: Send + 'static>(&self, value: T) -> Kept<T> {
         Kept { value: Some(value), threads: self.clone() }
     }
@@ -153,21 +149,21 @@ impl Threads {
     }
 }
 
-/// Something whose end may stand still, as that of an open file may. Whoever lets go of it, a thread of its mount ends it.
+/// A value whose drop may block, such as an open file. It is always dropped on one of its mount's threads.
 #[derive(Debug)]
 pub(crate) struct Kept<T: Send + 'static> {
-    // None once it was taken.
+    // `None` once the value has been taken.
     value: Option<T>,
     threads: Threads,
 }
 
 impl<T: Send + 'static> Kept<T> {
-    /// Use it in a thread.
+    /// Borrows the value. Call this on a blocking thread.
     pub(crate) fn get(&self) -> Result<&T> {
         self.value.as_ref().ok_or_else(gone)
     }
 
-    /// Have it, in a thread.
+    /// Unwraps the value. Call this on a blocking thread.
     pub(crate) fn take(mut self) -> Result<T> {
         self.value.take().ok_or_else(gone)
     }
@@ -175,7 +171,7 @@ impl<T: Send + 'static> Kept<T> {
 
 impl<T: Send + 'static> Drop for Kept<T> {
     fn drop(&mut self) {
-        // Outside of a runtime nobody else is held up.
+        // Without a runtime the value is dropped in place, where it blocks no async task.
         if let (Some(value), Ok(runtime)) = (self.value.take(), Handle::try_current()) {
             let threads = self.threads.clone();
             runtime.spawn(async move {
@@ -190,7 +186,7 @@ impl<T: Send + 'static> Drop for Kept<T> {
 }
 
 async fn taken(free: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
-    // Never closed.
+    // The semaphores are never closed.
     Arc::clone(free).acquire_owned().await.ok()
 }
 
@@ -211,7 +207,7 @@ mod tests {
 
     const SOON: Duration = Duration::from_millis(50);
 
-    /// So many pieces of work that stand still until the sender is gone, and how their callers fared.
+    /// Runs `count` operations that block until the sender is dropped, and returns the callers' errors.
     async fn hang(threads: &Threads, count: usize, held: &Arc<Mutex<mpsc::Receiver<()>>>) -> Vec<Error> {
         let work = (0..count).map(|_| {
             let held = Arc::clone(held);
@@ -234,10 +230,10 @@ mod tests {
             assert_eq!(error.kind(), ErrorKind::Timeout);
             assert!(error.message().contains("/dead did not answer for 0.05 s"), "{error}");
         }
-        // Also for who comes later and opens it anew.
+        // A caller that opens the dead mount later times out too.
         threads("/dead").run(|| Ok(())).await.unwrap_err();
         works("/alive").await.unwrap();
-        // All that die together have no more than all, and who finds none left hears where they are.
+        // Several dead mounts cannot exceed the pool limit, and the error names the mounts that hold the threads.
         hang(&threads("/dead2"), 2, &held).await;
         works("/alive").await.unwrap();
         hang(&threads("/dead3"), 2, &held).await;
@@ -263,7 +259,7 @@ mod tests {
         drop(let_go);
     }
 
-    /// Says when, and where, it ends.
+    /// Reports the thread on which it is dropped.
     struct Told(mpsc::Sender<std::thread::ThreadId>);
 
     impl Drop for Told {
@@ -280,7 +276,7 @@ mod tests {
         let (let_go, held) = mpsc::channel::<()>();
         let kept = threads.keep(Told(tell));
         hang(&threads, 1, &Arc::new(Mutex::new(held))).await;
-        // Work that never gets a thread lets go of it, too.
+        // Work that never gets a thread also defers the drop.
         threads.run(move || kept.take().map(drop)).await.unwrap_err();
         assert_eq!(told.try_recv(), Err(mpsc::TryRecvError::Empty));
         drop(let_go);

@@ -1,4 +1,4 @@
-//! The contract suite against the stores of this crate, S3 on a real server among them.
+//! Runs the contract suite against this crate's stores, including S3 on a real server.
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::retry::Policy;
@@ -25,7 +25,7 @@ async fn local() -> Result<()> {
         open(&spec, &LocalAccess { roots: vec![root], ..LocalAccess::default() })
     };
     let store = at(format!("file://{}/r", dir.path().display()), dir.path().to_owned())?;
-    // The kernel lets nobody make files here, not even root.
+    // Not even root can create files in /sys/kernel.
     let denied = at("file:///sys/kernel".to_owned(), PathBuf::from("/sys/kernel"))?;
     Suite::new(store, "suite").denied(denied, false).run().await
 }

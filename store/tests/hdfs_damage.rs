@@ -49,7 +49,7 @@ async fn a_block_is_damaged_only_if_every_replica_is_known_to_be() -> Result<()>
     hdfs.tell("kill dn2")?;
     assert!(read("half").await.unwrap_err().kind().is_transient());
 
-    // Once the NameNode has given up all DataNodes it lists no replica, which is still an outage.
+    // Once the NameNode marks all DataNodes dead it lists no replica, which still counts as an outage.
     kill_last_datanode(&hdfs).await?;
     assert!(read("half").await.unwrap_err().kind().is_transient());
     hdfs.tell("start dn2")?;

@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
-/// No call may take longer; generous, because machines are slow.
+/// Timeout for any call, generous enough for slow machines.
 const BOUND: Duration = Duration::from_secs(120);
 
 /// A file system of 24 MiB, unmounted when dropped.
@@ -31,8 +31,8 @@ impl Drop for SmallDisk {
     }
 }
 
-/// Why an object does not fit, asked as the layer above does it: what may succeed later is done again. On a busy machine a
-/// DataNode may be late to report a block, or to answer at all.
+/// Puts an oversized object and returns the final error, retrying transient ones as real callers do. On a busy machine
+/// a DataNode may be slow to respond or to report a block.
 async fn refusal(store: &dyn Store) -> Error {
     let begun = Instant::now();
     loop {
@@ -54,7 +54,8 @@ async fn a_disk_that_fills_up_is_named_and_nothing_of_the_object_is_seen() -> Re
         testing::skip(test, "this user may not mount a small file system");
         return Ok(());
     };
-    // Several blocks fit. Smaller ones are written faster than a busy DataNode reports them, which a new block waits for.
+    // Several blocks of this size fit on the disk. Smaller ones would be written faster than a busy DataNode reports
+    // them, and HDFS allocates no new block until it does.
     let options = format!("simple --set dfs.blocksize=4194304 --dir {}", dir.path().display());
     let Some(hdfs) = Hdfs::start(test, &options)? else { return Ok(()) };
     let properties = [("username", "root"), ("dfs.replication", "1"), ("dfs.blocksize", "4194304")];
@@ -73,7 +74,7 @@ async fn a_disk_that_fills_up_is_named_and_nothing_of_the_object_is_seen() -> Re
         let listed: Vec<ObjectInfo> = store.list("").await?.try_collect().await?;
         assert_eq!(listed.iter().map(|info| info.path.as_str()).collect::<Vec<_>>(), ["kept"]);
     }
-    // What was written of it is given back.
+    // The failed object's space is freed.
     let begun = Instant::now();
     while let Err(error) = store.put("small", from_bytes(vec![7; 3 << 20]), ANY).await {
         assert!(begun.elapsed() < BOUND, "{error}");

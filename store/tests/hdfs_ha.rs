@@ -1,4 +1,4 @@
-//! A store in an HDFS with two NameNodes, when the active one dies, and when it falls silent.
+//! NameNode fail-over in an HA cluster, when the active NameNode dies or hangs.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use bytes::Bytes;
@@ -32,7 +32,7 @@ fn store(hdfs: &Hdfs) -> Result<Arc<dyn Store>> {
     )
 }
 
-/// A call as the layer above makes it: what may succeed later is done again.
+/// Makes a call and retries transient failures, as real callers do.
 async fn patiently<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
     let begun = Instant::now();
     loop {
@@ -52,12 +52,12 @@ async fn the_other_namenode_takes_over() -> Result<()> {
     };
     let store = store(&hdfs)?;
     store.put("before", from_bytes("x"), ANY).await?;
-    // The nameservice may also be that of the cluster's own files.
+    // The nameservice can also come from the cluster's configuration files.
     let access = LocalAccess { conf_dir: Some(hdfs.fact("conf").into()), ..LocalAccess::default() };
     let by_files = open(&StorageSpec { location: "hdfs://ns/ha".to_owned(), ..StorageSpec::default() }, &access)?;
     assert_eq!(read_all(&*by_files, "before", 1).await?, "x");
 
-    // The active NameNode dies in the middle of a file; calls go on while the other takes over.
+    // The active NameNode dies in the middle of a file; calls continue during the fail-over.
     let bytes = Bytes::from(vec![7; 12 << 20]);
     let (reached, mut waits) = tokio::sync::mpsc::unbounded_channel();
     let (over, after) = tokio::sync::watch::channel(false);
@@ -92,7 +92,7 @@ async fn the_other_namenode_takes_over() -> Result<()> {
     assert_eq!((put?.bytes, looked?.bytes), (12 << 20, 1));
     assert!(read_all(&*store, "during", u64::MAX).await? == bytes);
 
-    // The active one falls silent with its connections open, and the first one, back again, takes over.
+    // The active NameNode hangs with its connections open, and the restarted first one takes over.
     hdfs.tell("start nn1")?;
     hdfs.tell("pause nn2")?;
     hdfs.tell("active nn1")?;

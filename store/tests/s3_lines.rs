@@ -1,4 +1,4 @@
-//! S3 over lines that are slow, and over such that fall silent with the connection open.
+//! S3 over slow links, and over links that stall with the connection open.
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{ErrorKind, Result};
@@ -10,14 +10,13 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// How long bytes may stand still here.
 const STALL: Duration = Duration::from_millis(1_500);
-/// What the server takes at once.
+/// Bytes that the server reads at a time.
 const PIECE: usize = 64 << 10;
-/// Below the size of a part: one request.
+/// A body smaller than one part, so it is sent in a single request.
 const BODY: usize = 7 << 20;
 
-/// A store in front of a listener whose connections hold little themselves.
+/// Returns a listener with small socket buffers, and a store that points to it.
 fn store() -> Result<(TcpListener, Arc<dyn Store>)> {
     let socket = TcpSocket::new_v4()?;
     socket.set_recv_buffer_size(PIECE as u32)?;
@@ -44,7 +43,7 @@ async fn head(connection: &mut TcpStream) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&head).to_ascii_lowercase())
 }
 
-/// Take so many bytes of a body, with a pause after each piece.
+/// Reads `bytes` of a body, pausing after each piece.
 async fn take(connection: &mut TcpStream, mut bytes: usize, pause: Duration) -> std::io::Result<()> {
     let mut piece = vec![0; PIECE];
     while bytes > 0 {
@@ -66,7 +65,7 @@ async fn a_slow_line_is_no_fault() -> Result<()> {
         head(&mut connection).await?;
         take(&mut connection, BODY, Duration::from_millis(40)).await?;
         connection.write_all(STORED).await?;
-        // Another try would be somebody else at the door.
+        // A retry would show up as another incoming connection.
         Ok::<_, std::io::Error>(tokio::time::timeout(Duration::ZERO, listener.accept()).await.is_err())
     });
     let begun = Instant::now();

@@ -1,7 +1,7 @@
-//! S3 on a real server, beyond the contract: what an operator's surroundings do to it.
+//! Tests against a real S3 server beyond the contract suite, mainly of the process environment.
 //!
-//! Credentials and certificates from the surroundings are read by the process, so these tests run in children of their
-//! own: the test `child` does what a variable says, and is started by the others.
+//! Credentials and certificates come from the environment, so these tests run in child processes. They start the test
+//! `child`, which performs the action named in `COFFER_TEST_CHILD`.
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, ErrorKind, Result, testing};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
-/// What an error may take at most, and a lot for a loaded machine.
+/// Timeout for an expected error, generous enough for a loaded machine.
 const SOON: Duration = Duration::from_secs(60);
 
 fn variable(name: &str) -> String {
@@ -47,7 +47,7 @@ async fn round_trip(store: &dyn Store) -> Result<()> {
     store.delete("a", true).await
 }
 
-/// Run the test `child` in a process with these variables and no others that matter.
+/// Runs the test `child` in a new process with `variables` set and other relevant variables cleared.
 async fn run_child(what: &str, variables: &[(&str, &str)]) -> Result<Output> {
     let mut command = tokio::process::Command::new(std::env::current_exe()?);
     command.args(["child", "--exact", "--nocapture", "--include-ignored"]).env("COFFER_TEST_CHILD", what);
@@ -92,7 +92,7 @@ async fn keys_come_from_the_environment() -> Result<()> {
     Ok(())
 }
 
-/// A metadata service of a cloud machine, as far as roles go.
+/// A mock instance metadata service that serves role credentials.
 async fn metadata_service(key: String, secret: String) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
@@ -140,14 +140,14 @@ async fn keys_come_from_the_role_of_the_machine() -> Result<()> {
     if testing::server("COFFER_TEST_S3", "s3_server::keys_come_from_the_role_of_the_machine").is_none() {
         return Ok(());
     }
-    // The real server knows no tokens of roles; an empty one is none.
+    // The test server does not support session tokens, so the mock returns an empty one.
     let service = metadata_service(variable("_KEY"), variable("_SECRET")).await?;
     succeeded(&run_child("surroundings", &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", service.as_str())]).await?);
     Ok(())
 }
 
-/// Only who has no keys at all is denied access, which ends a job. A metadata service that is overloaded, or does not answer,
-/// may have some the next time.
+/// Only a complete lack of credentials is `Denied`, which ends a job. An overloaded or unresponsive metadata service is
+/// transient.
 #[tokio::test]
 async fn without_any_keys_the_error_says_where_they_were_looked_for() -> Result<()> {
     let silent = TcpListener::bind("127.0.0.1:0").await?;
@@ -171,7 +171,7 @@ async fn without_any_keys_the_error_says_where_they_were_looked_for() -> Result<
     Ok(())
 }
 
-/// A metadata service that gives tokens, and this answer to all other questions.
+/// A mock metadata service that issues tokens and answers all other requests with `status`.
 async fn answering(status: &'static str) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
@@ -215,7 +215,7 @@ async fn abandoned_uploads_are_swept_and_others_left() -> Result<()> {
         let _ = reached.send(()).await;
         std::future::pending().await
     }));
-    // A put whose process dies here: it never gets to abort its upload.
+    // Simulate a crash during a put, so that its upload is never aborted.
     let dying = S3Store::open(&spec(&endpoint, true, &prefix), &Budget::new(64 << 20))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let put = runtime.spawn(async move { dying.put("a/b", body.boxed(), PutOptions::default()).await });
@@ -272,8 +272,8 @@ async fn what_is_wrong_is_told_by_the_real_server_too() -> Result<()> {
     Ok(())
 }
 
-/// On a scale of one to 1,024: parts of 8 KiB instead of 8 MiB, and an object of a little more than 5 MiB. 640 parts of
-/// the smallest size, which are 5 GiB otherwise, are followed by parts of twice the size.
+/// Scaled 1:1024, with 8 KiB parts instead of 8 MiB and an object just over 5 MiB. After 640 minimum-size parts (5 GiB
+/// at full scale) the part size doubles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_object_of_the_class_of_5_gib_goes_by_its_hundreds_of_parts() -> Result<()> {
     let test = "s3_server::an_object_of_the_class_of_5_gib_goes_by_its_hundreds_of_parts";
@@ -297,7 +297,7 @@ async fn a_connection_that_falls_silent_holds_nothing_up() -> Result<()> {
     Suite::new(Arc::new(store), "suite").only("large").wire(wire, false).silence().run().await
 }
 
-/// A bucket that may hold 1 MiB.
+/// Uses a bucket with a 1 MiB quota.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bucket_that_is_full_says_so_and_shows_nothing_of_the_object() -> Result<()> {
     let test = "s3_server::a_bucket_that_is_full_says_so_and_shows_nothing_of_the_object";
@@ -307,7 +307,7 @@ async fn a_bucket_that_is_full_says_so_and_shows_nothing_of_the_object() -> Resu
         StorageSpec { location: format!("s3://{}/{prefix}", variable("_FULL_BUCKET")), ..spec(&endpoint, true, "") };
     let store = open(&spec, &LocalAccess::default())?;
     store.put("kept", from_bytes("x"), PutOptions::default()).await?;
-    // By one request, and by many parts of which the first fit.
+    // Test a single request, and a multipart upload whose first parts fit.
     let scaled = Scale { smallest_part: 64 << 10, ..Scale::default() };
     let by_parts: Arc<dyn Store> = Arc::new(S3Store::open_with(&spec, &Budget::new(64 << 20), scaled)?);
     for writer in [&store, &by_parts] {
@@ -325,7 +325,7 @@ async fn a_bucket_that_is_full_says_so_and_shows_nothing_of_the_object() -> Resu
     store.delete("kept", false).await
 }
 
-/// As Amazon's own gets it, which tests have not.
+/// Uses the checksum settings of AWS, which the tests cannot reach.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_object_goes_with_checksums() -> Result<()> {
     let test = "s3_server::a_large_object_goes_with_checksums";
@@ -343,7 +343,7 @@ async fn bos_is_spoken_to_by_its_own_names() -> Result<()> {
         ("bos_endpoint", endpoint),
         ("bos_accesskey", variable("_KEY")),
         ("bos_secret_accesskey", variable("_SECRET")),
-        // The name of a bucket leads to no host here.
+        // Virtual-hosted bucket names do not resolve in the test environment.
         ("use_path_style", "true".to_owned()),
     ];
     let location = format!("bos://{}/{}", variable("_BUCKET"), uuid::Uuid::new_v4());

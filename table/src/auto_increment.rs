@@ -20,7 +20,7 @@ pub fn fill(values: &Int64Array, first: i64) -> Int64Array {
     values.iter().map(|value| value.or_else(|| ids.next())).collect()
 }
 
-/// The error of a load whose rows supply an id that it may have generated for another row.
+/// The error for a load that supplies an id that it may also have generated for another row.
 pub fn collision() -> Error {
     Error::invalid(
         "the load supplies AUTO_INCREMENT ids in the range that it generated for other rows, so one row could replace another; \

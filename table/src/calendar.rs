@@ -1,19 +1,20 @@
-//! Dates and times as text and as the numbers that carry them: days and microseconds since 1970-01-01, no time zone,
-//! proleptic Gregorian calendar, years 0000 to 9999.
+//! Converts dates and times between text and days or microseconds since 1970-01-01. No time zone; proleptic Gregorian
+//! calendar, years 0000 to 9999.
 //!
-//! Read: `YYYY-MM-DD`, `YYYY/MM/DD`, `YYYYMMDD`; a time is `hh:mm[:ss[.fraction]]` after a space or `T`, or `hhmmss` after
-//! a date without separators. A fraction longer than the column's scale is rounded half up. Anything else is refused.
+//! Accepted dates: `YYYY-MM-DD`, `YYYY/MM/DD`, `YYYYMMDD`. A time is `hh:mm[:ss[.fraction]]` after a space or `T`, or
+//! `hhmmss` after a date without separators. A fraction longer than the column's scale is rounded half up. Anything
+//! else is rejected.
 
 use std::fmt::Write;
 
-/// Microseconds of one day.
+/// Microseconds per day.
 pub const DAY_US: i64 = 86_400_000_000;
-/// Days since 1970-01-01 of 0000-01-01.
+/// 0000-01-01, in days since 1970-01-01.
 pub const FIRST_DAY: i32 = -719_528;
-/// Days since 1970-01-01 of 9999-12-31.
+/// 9999-12-31, in days since 1970-01-01.
 pub const LAST_DAY: i32 = 2_932_896;
 
-/// Days since 1970-01-01 of a date that exists; `None` for one that does not.
+/// Convert a date to days since 1970-01-01; `None` if the date is invalid.
 pub fn days_of(year: u32, month: u32, day: u32) -> Option<i32> {
     if year > 9999 || !(1..=12).contains(&month) || day < 1 || day > days_in_month(year, month) {
         return None;
@@ -92,7 +93,7 @@ fn number(digits: &[u8]) -> Option<u32> {
     digits.iter().try_fold(0_u32, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + u32::from(byte - b'0')))
 }
 
-/// One or two digits at the start, and what follows.
+/// Parse one or two leading digits. Returns the number and the rest.
 fn short_number(text: &[u8]) -> Option<(u32, &[u8])> {
     let count = text.iter().take(2).take_while(|byte| byte.is_ascii_digit()).count();
     Some((number(&text[..count])?, &text[count..]))

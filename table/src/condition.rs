@@ -1,4 +1,4 @@
-//! Conditions of DELETE and of loads: comparisons of columns with values, all of which hold for a row that is meant.
+//! Conditions of DELETE and of loads: comparisons of columns with values, joined by AND.
 
 use crate::calendar::{DAY_US, parse_datetime};
 use crate::schema::Schema;
@@ -14,7 +14,7 @@ use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
-/// Digits of a second that are kept at most.
+/// Maximum number of fractional second digits.
 const MICROS: u8 = 6;
 
 /// How a column is compared.
@@ -48,28 +48,29 @@ pub enum Comparison {
 pub struct Condition {
     /// Name of a key column.
     pub column: String,
-    /// How.
+    /// The comparison operator.
     pub comparison: Comparison,
-    /// With what, in the form a load file would have: any number for IN and NOT IN, none for IS NULL, else one.
+    /// The operands, as load file text: any number for IN and NOT IN, none for IS NULL, otherwise one.
     pub values: Vec<String>,
 }
 
-/// Which rows go: those for which all conditions hold. A comparison with NULL does not hold.
+/// Matches the rows for which all conditions are true. A comparison with NULL is not true.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Predicate {
-    /// At least one, except in [`Predicate::ALL`].
+    /// The conditions; at least one, except in [`Predicate::ALL`].
     pub conditions: Vec<Condition>,
 }
 
-/// What a published version removes, as its task carries it.
+/// The rows that a published version removes, as encoded in the publish task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Removal {
-    /// A DELETE, which brings no rows.
+    /// A DELETE, which adds no rows.
     Delete(Predicate),
-    /// The version also brings rows, or overwrites the tablet. A backend that would drop those rows cannot parse this form.
+    /// The version also adds rows, or overwrites the tablet. Older backends, which would drop those rows, cannot parse
+    /// this form.
     Replace {
-        /// The older rows that go.
+        /// Selects the older rows to remove.
         replace: Predicate,
     },
 }
@@ -84,7 +85,8 @@ impl Predicate {
     /// All rows. Only an overwrite carries it; tablets replace their rowsets and never store it.
     pub const ALL: Predicate = Predicate { conditions: Vec::new() };
 
-    /// Make it ready for a DELETE, whose conditions are on key columns; Invalid when one does not fit the schema.
+    /// Compile for a DELETE, whose conditions must be on key columns. Fails with `Invalid` if one does not match the
+    /// schema.
     pub fn compile(&self, schema: &Schema) -> Result<Filter> {
         if self.conditions.is_empty() {
             return Err(Error::invalid("DELETE needs at least one condition"));
@@ -101,7 +103,7 @@ impl Predicate {
         self.compile_for_rows(schema)
     }
 
-    /// Make it ready for batches of whole rows; its conditions may be on any column.
+    /// Compile for batches of complete rows; the conditions may use any column.
     pub fn compile_for_rows(&self, schema: &Schema) -> Result<Filter> {
         let conditions = self.conditions.iter().map(|condition| condition.compile(schema));
         Ok(Filter { conditions: conditions.collect::<Result<_>>()? })
@@ -135,7 +137,7 @@ impl Condition {
     }
 }
 
-/// How a value, as a column of this type keeps it, compares with the text that it was read from.
+/// Compare a literal as rounded to the column's type (`kept`) with its exact `text`.
 fn rounded(kind: ColumnType, text: &str, kept: &ArrayRef) -> Ordering {
     let text = text.as_bytes();
     let exact = match kind {
@@ -149,7 +151,8 @@ fn rounded(kind: ColumnType, text: &str, kept: &ArrayRef) -> Ordering {
     exact.unwrap_or(Ordering::Equal)
 }
 
-/// A comparison with values that may lie between those that the column can have, as one with those.
+/// Rewrite a comparison with literals that the column's type cannot represent into an equivalent one with representable
+/// values.
 fn exactly(comparison: Comparison, values: Vec<(ArrayRef, Ordering)>) -> (Comparison, Vec<ArrayRef>) {
     use Comparison::{Equal, Greater, GreaterOrEqual, In, IsNotNull, Less, LessOrEqual, NotEqual, NotIn};
     let Some(first) = values.iter().map(|(_, rounded)| *rounded).find(|rounded| rounded.is_ne()) else {
@@ -160,7 +163,7 @@ fn exactly(comparison: Comparison, values: Vec<(ArrayRef, Ordering)>) -> (Compar
         (Less | LessOrEqual, _) => Less,
         (Greater | GreaterOrEqual, Ordering::Less) => Greater,
         (Greater | GreaterOrEqual, _) => GreaterOrEqual,
-        // No row has a value in between.
+        // No row can equal a value that the type cannot represent.
         (others, _) => {
             let there: Vec<ArrayRef> =
                 values.into_iter().filter(|(_, at)| at.is_eq()).map(|(value, _)| value).collect();
@@ -176,12 +179,12 @@ fn exactly(comparison: Comparison, values: Vec<(ArrayRef, Ordering)>) -> (Compar
 }
 
 impl Filter {
-    /// The rows that are meant.
+    /// The rows that match.
     pub fn choose(&self, batch: &RecordBatch) -> Result<RecordBatch> {
         self.matches(batch).and_then(|meant| filter_record_batch(batch, &meant)).map_err(defect)
     }
 
-    /// The rows that stay when those that are meant go.
+    /// The rows that do not match.
     pub fn keep(&self, batch: RecordBatch) -> Result<RecordBatch> {
         let gone = self.matches(&batch).map_err(defect)?;
         if gone.true_count() == 0 {
@@ -190,12 +193,11 @@ impl Filter {
         filter_record_batch(&batch, &not(&gone).map_err(defect)?).map_err(defect)
     }
 
-    /// Which rows all conditions hold for.
     fn matches(&self, batch: &RecordBatch) -> Result<BooleanArray, ArrowError> {
         let mut all = BooleanArray::from(vec![true; batch.num_rows()]);
         for (column, comparison, values) in &self.conditions {
             let holds = compare(batch.column(*column), *comparison, values)?;
-            // What is neither true nor false does not hold.
+            // A NULL result does not match.
             let holds = if holds.null_count() > 0 { prep_null_mask_filter(&holds) } else { holds };
             all = and(&all, &holds)?;
         }
@@ -262,7 +264,7 @@ mod tests {
         Condition { column: column.to_owned(), comparison, values }
     }
 
-    /// The keys that stay of 1 to 5 and NULL.
+    /// The keys, out of 1 to 5 and NULL, that survive a DELETE with these conditions.
     fn kept(conditions: Vec<Condition>) -> Vec<Option<i32>> {
         let mut builder = BatchBuilder::new(&schema());
         for key in [None, Some("1"), Some("2"), Some("3"), Some("4"), Some("5")] {
@@ -306,7 +308,7 @@ mod tests {
         use Comparison::*;
         let decimal = ColumnType::Decimal { precision: 8, scale: 2 };
         for (kind, rows, value, expected) in [
-            // Read as 1.25, which is below, and as 1.26, which is above.
+            // The first literal rounds down to 1.25, the second up to 1.26.
             (decimal, ["1.24", "1.25", "1.26"], "1.254", [0, 3, 2, 2, 1, 1, 0, 3]),
             (decimal, ["1.24", "1.25", "1.26"], "1.2551", [0, 3, 2, 2, 1, 1, 0, 3]),
             (decimal, ["1.24", "1.25", "1.26"], "1.250", [1, 2, 1, 2, 1, 2, 1, 2]),
@@ -314,7 +316,7 @@ mod tests {
             (decimal, ["1.24", "1.25", "1.26"], "1254e-3", [0, 3, 2, 2, 1, 1, 0, 3]),
             (decimal, ["-1.26", "-1.25", "-1.24"], "-1.255", [0, 3, 1, 1, 2, 2, 0, 3]),
             (decimal, ["0", "0.01", "1"], "1e-9", [0, 3, 1, 1, 2, 2, 0, 3]),
-            // More digits than any number has here.
+            // A literal with more digits than any supported decimal.
             (
                 decimal,
                 ["1.24", "1.25", "1.26"],

@@ -1,6 +1,6 @@
-//! Times as text in a form that letters describe, as MySQL has them: `%Y-%m-%d`. Pure.
+//! Formats and parses times with MySQL format specifiers, such as `%Y-%m-%d`. Pure.
 //!
-//! Written, a letter that means nothing stands for itself. Read, it is refused.
+//! An unknown specifier prints as its letter when formatting, and is an error when parsing.
 
 use crate::calendar::{DAY_US, FIRST_DAY, LAST_DAY, date_of, days_of};
 use std::fmt::Write;
@@ -19,10 +19,10 @@ const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
-/// From Monday on.
+/// Weekday names, starting with Monday.
 const DAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 
-/// A time (microseconds since 1970) in a form; `None` for one outside of the years 0000 to 9999.
+/// Format a time (microseconds since 1970); `None` outside the years 0000 to 9999.
 pub fn format(micros: i64, form: &str) -> Option<String> {
     Moment::of(micros).map(|moment| moment.format(with_specifiers(form)))
 }
@@ -42,14 +42,14 @@ pub fn week(days: i32, mode: u8) -> Option<(i32, i32)> {
     Moment::of(i64::from(days).checked_mul(DAY_US)?).map(|moment| moment.week(Weeks::of(mode)))
 }
 
-/// The time that a text in a form stands for; `None` when it is not in that form, or no such time exists. White space in the
-/// form stands for any. Without a letter for the date there is none; without one for the time it is midnight.
+/// Parse a time in the given format; `None` if the text does not match or the time is invalid. Whitespace in the format
+/// matches any whitespace. The format must specify the date; the time defaults to midnight.
 pub fn parse(text: &str, form: &str) -> Option<i64> {
     read(text, form, false)
 }
 
-/// Like [`parse`], as `str_to_date` does it in a query: the text may end before the format does or go on after it, and
-/// white space may precede every part.
+/// Like [`parse`], but lenient like `str_to_date` in a query: the text may end early or have trailing characters, and
+/// whitespace may precede any field.
 pub fn parse_prefix(text: &str, form: &str) -> Option<i64> {
     read(text, form, true)
 }
@@ -73,7 +73,6 @@ fn read(text: &str, form: &str, lenient: bool) -> Option<i64> {
     if lenient || reading.rest.trim().is_empty() { reading.moment() } else { None }
 }
 
-/// A text being read, and what was found.
 #[derive(Default)]
 struct Reading<'a> {
     rest: &'a str,
@@ -81,11 +80,11 @@ struct Reading<'a> {
     date: [Option<u32>; 3],
     /// Hour, minute, second.
     time: [u32; 3],
-    /// Of a clock with twelve hours: whether it is after noon.
+    /// For a 12-hour clock, whether the time is PM.
     half: Option<bool>,
     day_of_year: Option<u32>,
     week: Option<(Weeks, u32)>,
-    /// 0 is Monday.
+    /// The weekday; 0 is Monday.
     weekday: Option<u32>,
     micros: i64,
 }
@@ -141,7 +140,7 @@ impl Reading<'_> {
         Some(())
     }
 
-    /// A letter and what stands behind it.
+    /// Parse one specifier letter and the literal text after it.
     fn part(&mut self, part: &str) -> Option<()> {
         let mut letters = part.chars();
         self.letter(letters.next()?)?;
@@ -156,7 +155,7 @@ impl Reading<'_> {
         number.parse().ok()
     }
 
-    /// The position of a name, given by its first letters.
+    /// Match a name by its first `letters` letters, and return its index in `names`.
     fn name(&mut self, names: &[&'static str], letters: usize) -> Option<u32> {
         let short = |name: &'static str| name.get(..letters).unwrap_or(name);
         let named = |name: &&str| self.rest.get(..name.len()).is_some_and(|text| text.eq_ignore_ascii_case(name));
@@ -188,7 +187,7 @@ impl Reading<'_> {
     }
 }
 
-/// A moment in the parts that letters show.
+/// A time broken down into the fields that specifiers print.
 #[derive(Debug, Clone, Copy)]
 struct Moment {
     days: i32,
@@ -293,14 +292,14 @@ impl Moment {
 struct Weeks {
     /// Weeks begin on Monday instead of Sunday.
     monday_first: bool,
-    /// The first week is the first with four days in the year, instead of the first that begins in it.
+    /// The first week is the first with at least four days in the year, instead of the first that begins in it.
     four_days: bool,
-    /// Days before the first week belong to the last of the year before, instead of to week 0.
+    /// Days before the first week belong to the previous year's last week, instead of week 0.
     of_year: bool,
 }
 
 impl Weeks {
-    /// A mode of MySQL's `week`.
+    /// The rules for a mode of MySQL's `week`.
     fn of(mode: u8) -> Weeks {
         let monday_first = mode & 1 != 0;
         Weeks { monday_first, four_days: monday_first == (mode & 4 == 0), of_year: mode & 2 != 0 }
@@ -319,7 +318,7 @@ impl Weeks {
     }
 }
 
-/// The number of January 1. Years beyond the calendar's borders only decide where weeks begin.
+/// The day number of January 1. Years outside the supported range are only used to find where weeks begin.
 fn first_day(year: i32) -> i32 {
     match u32::try_from(year).ok().and_then(|year| days_of(year, 1, 1)) {
         Some(day) => day,
@@ -328,7 +327,7 @@ fn first_day(year: i32) -> i32 {
     }
 }
 
-/// 0 is Monday; day 0 was a Thursday.
+/// The weekday of a day number, with 0 for Monday. 1970-01-01 was a Thursday.
 fn weekday(days: i32) -> i32 {
     (days + 3).rem_euclid(7)
 }
@@ -375,7 +374,7 @@ mod tests {
 
     #[test]
     fn weeks_are_counted_in_four_ways() {
-        // As MySQL answers: %U %u %V %v %X %x.
+        // MySQL's output for `%U %u %V %v %X %x`.
         for (day, expected) in [
             ("1999-01-01", "00 00 52 53 1998 1998"),
             ("2000-01-01", "00 00 52 52 1999 1999"),

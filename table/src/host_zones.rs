@@ -9,19 +9,19 @@ use std::cell::RefCell;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-/// A thread looks a zone up again after this time, so that updated rules apply without a restart.
+/// How long a thread caches a zone. It expires so that updated rules apply without a restart.
 const CACHE_FOR: Duration = Duration::from_secs(10);
-/// Zones that a thread caches.
+/// Maximum number of zones cached per thread.
 const MAX_CACHED: usize = 16;
 
 thread_local! {
     static CACHE: RefCell<Cache> = RefCell::default();
 }
 
-/// Loads and queries convert every row, so they must not take the database's lock each time.
+/// A per-thread zone cache. Loads and queries convert every row, so they must not take the database's lock each time.
 #[derive(Default)]
 struct Cache {
-    /// Reused for the name of the requested zone, which is all that [`Tz`] reveals.
+    /// A reusable buffer for the zone's name, which is all that [`Tz`] exposes.
     name: String,
     /// `None` for fixed offsets and for zones that the host lacks.
     zones: Vec<(String, Option<TimeZone>)>,
@@ -58,7 +58,7 @@ impl Cache {
     }
 }
 
-/// The seconds that a zone is ahead of UTC at a time.
+/// A zone's UTC offset in seconds at the Unix time `utc_s`.
 pub(crate) fn offset(utc_s: i64, zone: Tz) -> Option<i64> {
     CACHE.with_borrow_mut(|cache| cache.offset(jiff::tz::db(), utc_s, zone))
 }

@@ -11,7 +11,8 @@ use arrow::array::timezone::Tz;
 const SECOND_US: i64 = 1_000_000;
 const MAX_OFFSET_HOURS: i64 = 18;
 
-/// Like [`calendar::parse_datetime`], but a timestamp with a zone is converted to `target`, or refused without one.
+/// Like [`calendar::parse_datetime`], but a timestamp with a zone is converted to `target`, or rejected if that is
+/// `None`.
 pub fn parse_datetime(text: &[u8], scale: u8, target: Option<Tz>) -> Option<i64> {
     calendar::parse_datetime(text, scale).or_else(|| {
         let (written, suffix) = split(text)?;
@@ -19,7 +20,8 @@ pub fn parse_datetime(text: &[u8], scale: u8, target: Option<Tz>) -> Option<i64>
     })
 }
 
-/// Like [`calendar::parse_date`], but a timestamp with a zone gives its date in `target`, or is refused without one.
+/// Like [`calendar::parse_date`], but a timestamp with a zone gives its date in `target`, or is rejected if that is
+/// `None`.
 pub fn parse_date(text: &[u8], target: Option<Tz>) -> Option<i32> {
     calendar::parse_date(text).or_else(|| {
         let (written, suffix) = split(text)?;
@@ -30,7 +32,7 @@ pub fn parse_date(text: &[u8], target: Option<Tz>) -> Option<i32> {
     })
 }
 
-/// The date and time, and the zone after them.
+/// Split a timestamp into its date and time, and its zone suffix.
 fn split(text: &[u8]) -> Option<(&[u8], &str)> {
     let colon = text.iter().position(|byte| *byte == b':')?;
     let end = colon + text[colon..].iter().position(|byte| !matches!(byte, b'0'..=b'9' | b':' | b'.'))?;
@@ -49,7 +51,7 @@ fn convert(written: i64, suffix: &str, target: Tz) -> Option<i64> {
     zone::to_local(utc, target).filter(|local| days.contains(&local.div_euclid(DAY_US)))
 }
 
-/// Seconds ahead of UTC.
+/// Parse a zone suffix as seconds ahead of UTC.
 fn offset_seconds(suffix: &str) -> Option<i64> {
     if ["Z", "UTC", "GMT"].iter().any(|name| suffix.eq_ignore_ascii_case(name)) {
         return Some(0);

@@ -1,9 +1,10 @@
-//! Where each row of a table goes: first the partition by key range, then the tablet by a hash of the bucket columns.
+//! Maps rows to tablets: first the partition by key range, then the tablet by a hash of the bucket columns.
 //!
-//! The hash is part of the format: tablets of a backup keep their rows only as long as it never changes. It is CRC32C
-//! (Castagnoli), chained over the bucket columns in order: whole numbers, dates and times as 16 bytes little endian two's
-//! complement of their value (days, microseconds, unscaled decimal, 0 or 1 for a boolean), text as its UTF-8 bytes without
-//! trailing padding, binary values as they are, NULL as four zero bytes. The tablet is `hash % buckets`.
+//! The hash is part of the backup format and must never change, or restored rows would be in the wrong tablets. It is
+//! CRC32C (Castagnoli), chained over the bucket columns in order. Integers, dates and times are hashed as the 16-byte
+//! little-endian two's complement of their value (days, microseconds, unscaled decimal, 0 or 1 for a boolean), text as
+//! UTF-8 without trailing padding, binary values unchanged, and NULL as four zero bytes. The tablet is `hash %
+//! buckets`.
 
 use crate::range::KeyRange;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct Layout {
     /// Names of the RANGE or LIST partition columns; empty for an unpartitioned table, which has one partition without a range.
     pub partition_columns: Vec<String>,
-    /// Names of the HASH columns; empty means rows go to tablets in turn (RANDOM).
+    /// Names of the HASH columns; empty means RANDOM (round-robin) distribution.
     pub bucket_columns: Vec<String>,
     /// Partitions, any order; ranges do not overlap.
     pub partitions: Vec<LayoutPartition>,
@@ -26,7 +27,7 @@ pub struct LayoutPartition {
     pub id: u64,
     /// Partition name.
     pub name: String,
-    /// Keys it takes; `None` for the one partition of an unpartitioned table.
+    /// The partition's keys; `None` for the single partition of an unpartitioned table.
     pub range: Option<KeyRange>,
     /// Tablet ids in bucket order.
     pub tablets: Vec<u64>,

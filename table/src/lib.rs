@@ -1,6 +1,6 @@
-//! What a table is, independent of who keeps it: column types, schema, partition ranges, bucket hashing, the merge of
-//! rows with equal keys, and the way between text and Arrow values. Its only I/O is reading the host's time zone
-//! rules. Shared by frontends (DDL, INSERT) and backends (loads, scans).
+//! The table model: column types, schemas, partition ranges, bucket hashing, merging of rows with equal keys, and
+//! conversion between text and Arrow values. Its only I/O is reading the host's time zone rules. Shared by frontends
+//! (DDL, INSERT) and backends (loads, scans).
 
 pub mod auto_increment;
 pub mod calendar;

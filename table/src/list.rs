@@ -1,6 +1,6 @@
-//! Keys of LIST partitions: a partition takes the rows whose key is one of those it lists.
+//! Keys of LIST partitions: a partition holds the rows whose key it lists.
 //!
-//! A key has one value per partition column. NULL is a value like any other; text compares byte by byte.
+//! A key has one value per partition column. NULL is an ordinary value, and text compares bytewise.
 
 use crate::calendar;
 use crate::range::{ListValue, Scalar};
@@ -45,7 +45,6 @@ pub fn is_list_key(kind: ColumnType) -> bool {
     kind.is_range_key() || kind.is_text() || kind == ColumnType::Boolean
 }
 
-/// The value of a column in one row.
 pub(crate) fn value_at(array: &ArrayRef, kind: ColumnType, row: usize) -> ListValue {
     use arrow::datatypes::{
         Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type, TimestampMicrosecondType,
@@ -68,12 +67,12 @@ pub(crate) fn value_at(array: &ArrayRef, kind: ColumnType, row: usize) -> ListVa
         ColumnType::Char { .. } | ColumnType::Varchar { .. } | ColumnType::String => {
             ListValue::Text(array.as_string::<i32>().value(row).to_owned())
         }
-        // `is_list_key` keeps these out.
+        // Unreachable: `is_list_key` rejects all other types.
         _ => ListValue::Null,
     }
 }
 
-/// `YYYYMMDD` of a number of days since 1970: what dates look like in whole numbers.
+/// Convert days since 1970 to the integer `YYYYMMDD`.
 pub fn number_of_day(days: i32) -> i128 {
     let (year, month, day) = calendar::date_of(days);
     i128::from(year) * 10_000 + i128::from(month) * 100 + i128::from(day)

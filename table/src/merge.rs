@@ -1,9 +1,9 @@
-//! The merge of sorted runs of rows: one row after the other by key, rows with equal keys by run and by their place in it.
-//! Under AGGREGATE and UNIQUE KEY rows with equal keys become one.
+//! Merges sorted runs of rows by key. Equal keys are ordered by run, then by position in the run; in AGGREGATE and
+//! UNIQUE KEY tables they are combined into one row.
 //!
-//! Runs are iterators of batches: nothing is read here, and memory is that of a few batches per run. Each run is sorted by
-//! the key columns, NULL first ([`sort`]); keys may be equal within a run. Merging is associative: runs that stand next to
-//! each other may be merged first, and what comes of that takes their place. Compaction rests on this.
+//! Runs are iterators of batches, so this module does no I/O and holds only a few batches per run. Each run is sorted
+//! by the key columns, NULL first ([`sort`]), and may contain equal keys. Merging is associative: adjacent runs may be
+//! replaced by their merge. Compaction relies on this.
 
 use crate::model::{Aggregate, Model};
 use crate::schema::Schema;
@@ -17,30 +17,29 @@ use coffer_stdx::{Error, Result};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Rows of a batch that comes out, at most.
 const BATCH_ROWS: usize = 8 << 10;
-/// Batches that wait to be put together, beyond one per run.
+/// Input batches that the pool may hold beyond two per run before output is flushed.
 const SPARE_BATCHES: usize = 16;
-/// Rows in more sorted runs than this count as unordered.
+/// Input with more sorted runs than this is treated as unordered.
 const MAX_SORTED_RUNS: usize = 16;
 
 const ORDER: SortOptions = SortOptions { descending: false, nulls_first: true };
 
-/// A row: the number of its batch in the pool, and its place there.
+/// A row's location: the index of its batch in the pool, and its index in that batch.
 type Place = (usize, usize);
 
-/// Which columns the batches have, and what becomes of them.
+/// The columns of a merge and their aggregation rules.
 #[derive(Debug, Clone)]
 pub struct Shape {
     arrow: SchemaRef,
-    /// So many leading columns are the key.
+    /// Number of leading key columns.
     keys: usize,
-    /// Of each column behind the key; `None`: all rows stay.
+    /// The aggregate of each value column; `None` keeps all rows.
     rules: Option<Vec<Aggregate>>,
 }
 
 impl Shape {
-    /// Of batches with all key columns, in order, and then the value columns at these positions of the schema.
+    /// The shape of batches with all key columns, followed by the value columns at the schema positions `values`.
     pub fn new(schema: &Schema, values: &[usize]) -> Result<Shape> {
         let keys = schema.key_count();
         let columns: Vec<usize> = (0..keys).chain(values.iter().copied()).collect();
@@ -60,58 +59,56 @@ impl Shape {
         Ok(Shape { arrow: Arc::new(arrow), keys, rules })
     }
 
-    /// Of batches of whole rows.
+    /// The shape of batches with all columns.
     pub fn whole(schema: &Schema) -> Result<Shape> {
         Shape::new(schema, &(schema.key_count()..schema.columns.len()).collect::<Vec<_>>())
     }
 
-    /// The columns.
+    /// The Arrow schema of the batches.
     pub fn arrow(&self) -> &SchemaRef {
         &self.arrow
     }
 }
 
-/// The merge of some runs, in their order: later runs are newer.
+/// A merge of runs, ordered from oldest to newest.
 pub struct Merge<R> {
     shape: Shape,
     keys: Option<RowConverter>,
     cursors: Vec<Cursor<R>>,
-    /// Cursors that have rows, by their next row.
+    /// The cursors that still have rows, sorted by their next row.
     order: Vec<usize>,
     pool: Vec<Loaded>,
     groups: Groups,
     failed: bool,
 }
 
-/// One run being read.
 struct Cursor<R> {
     input: R,
     slot: usize,
     row: usize,
 }
 
-/// A batch with what is compared of it.
+/// A batch with its comparison keys.
 struct Loaded {
     columns: Vec<ArrayRef>,
     rows: usize,
     keys: Option<Rows>,
-    /// Per rule: the values in an order of bytes, for MIN, MAX and the sequence column.
+    /// Per rule, the values in a byte-comparable encoding; used for MIN, MAX and the sequence column.
     orders: Vec<Option<Rows>>,
 }
 
-/// Rows that are decided, and the one that may still change.
+/// The completed groups of equal keys, and the one that is still open.
 #[derive(Default)]
 struct Groups {
     first: Vec<Place>,
     last: Vec<Place>,
-    /// Per rule, of those that choose a row of their own.
+    /// Per rule, the winning row of each group, for rules that select a row.
     chosen: Vec<Vec<Place>>,
-    /// Per rule, of sums.
+    /// Per rule, the sum of each group, for SUM rules.
     sums: Vec<Vec<Option<Sum>>>,
     open: Option<Group>,
 }
 
-/// Rows with equal keys, so far.
 struct Group {
     first: Place,
     last: Place,
@@ -126,7 +123,7 @@ impl<R> std::fmt::Debug for Merge<R> {
 }
 
 impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
-    /// Begin. Reads the first batch of each run.
+    /// Start a merge. Reads the first batch of each run.
     pub fn new(shape: Shape, runs: impl IntoIterator<Item = R>) -> Result<Merge<R>> {
         let keys = shape.arrow.fields()[..shape.keys].iter();
         let fields: Vec<SortField> =
@@ -145,7 +142,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         Ok(merge)
     }
 
-    /// Bring the next batch of a run into the pool; whether there was one.
+    /// Load the next batch of a run into the pool; returns whether there was one.
     fn load(&mut self, cursor: usize) -> Result<bool> {
         for batch in self.cursors[cursor].input.by_ref() {
             let batch = batch?;
@@ -161,7 +158,6 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         Ok(false)
     }
 
-    /// Put a cursor that has a next row among the others.
     fn place(&mut self, cursor: usize) {
         let at = self.order.partition_point(|other| self.compare(*other, cursor) == Ordering::Less);
         self.order.insert(at, cursor);
@@ -172,7 +168,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         compare_keys(&self.pool, next(a), next(b)).then(a.cmp(&b))
     }
 
-    /// Where the rows of the first cursor end that come before those of the second.
+    /// The end index of the top cursor's rows that sort before the second cursor's next row.
     fn stretch(&self, top: usize) -> usize {
         let Cursor { slot, row, .. } = self.cursors[top];
         let most = self.pool[slot].rows.min(row + BATCH_ROWS);
@@ -183,7 +179,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
             Ordering::Equal => top < second,
             Ordering::Greater => false,
         };
-        // Steps that double find the neighbourhood, halving finds the place.
+        // Exponential search, then binary search.
         let (mut low, mut step) = (row + 1, 1);
         while low + step <= most && before(low + step - 1) {
             low += step;
@@ -225,7 +221,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         }
     }
 
-    /// Rows of one batch come next.
+    /// Add rows `from..to` of the batch in `slot` to the output.
     fn take(&mut self, slot: usize, from: usize, to: usize) -> Result<()> {
         let Some(rules) = &self.shape.rules else {
             self.groups.first.extend((from..to).map(|row| (slot, row)));
@@ -245,7 +241,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         Ok(())
     }
 
-    /// The rows that are decided, as a batch.
+    /// Build a batch from the completed groups.
     fn flush(&mut self) -> Result<RecordBatch> {
         let groups = &mut self.groups;
         let rows = groups.first.len();
@@ -272,7 +268,7 @@ impl<R: Iterator<Item = Result<RecordBatch>>> Merge<R> {
         RecordBatch::try_new_with_options(self.shape.arrow.clone(), columns, &options).map_err(defect)
     }
 
-    /// Forget batches that nobody needs. Called while no decided row waits.
+    /// Drop unreferenced batches from the pool. Call only when no completed rows are pending.
     fn tidy(&mut self) {
         let mut wanted = vec![false; self.pool.len()];
         for cursor in &self.order {
@@ -346,7 +342,6 @@ fn compare_keys(pool: &[Loaded], a: Place, b: Place) -> Ordering {
 }
 
 impl Groups {
-    /// No more rows belong to the open group.
     fn close(&mut self) {
         let Some(group) = self.open.take() else { return };
         self.first.push(group.first);
@@ -405,7 +400,6 @@ fn order(pool: &[Loaded], rule: usize, a: Place, b: Place) -> Ordering {
     }
 }
 
-/// One column of the rows at these places.
 fn gather(pool: &[Loaded], column: usize, places: &[Place]) -> Result<ArrayRef> {
     let (slot, row) = places[0];
     if places.iter().enumerate().all(|(at, place)| *place == (slot, row + at)) {
@@ -415,7 +409,7 @@ fn gather(pool: &[Loaded], column: usize, places: &[Place]) -> Result<ArrayRef> 
     interleave(&arrays, places).map_err(defect)
 }
 
-/// Whole rows in the order of their keys, NULL first; rows with equal keys keep their order.
+/// Stably sort complete rows by key, NULL first.
 pub fn sort(schema: &Schema, rows: RecordBatch) -> Result<RecordBatch> {
     let keys = schema.key_count();
     if keys == 0 || rows.num_rows() < 2 {
@@ -424,7 +418,7 @@ pub fn sort(schema: &Schema, rows: RecordBatch) -> Result<RecordBatch> {
     let keys = &rows.columns()[..keys];
     let fields = keys.iter().map(|key| SortField::new_with_options(key.data_type().clone(), ORDER)).collect();
     let encoded = RowConverter::new(fields).and_then(|converter| converter.convert_columns(keys)).map_err(defect)?;
-    // Most loads come in order. What sorting needs may be several times as much as short rows.
+    // Most loads are already sorted. Check first, because sorting short rows can need several times their memory.
     let descents = encoded.iter().zip(encoded.iter().skip(1)).filter(|(before, row)| before > row);
     let order: Vec<u32> = match descents.take(MAX_SORTED_RUNS).count() {
         0 => return Ok(rows),
@@ -433,7 +427,7 @@ pub fn sort(schema: &Schema, rows: RecordBatch) -> Result<RecordBatch> {
             order.sort_unstable();
             order.into_iter().map(|(_, row)| row).collect()
         }
-        // Several sorted files, as an export has them: the stable sort merges their runs.
+        // A few sorted runs, as in concatenated export files: the stable sort merges them.
         _ => {
             let mut order: Vec<u32> = (0_u32..).take(rows.num_rows()).collect();
             order.sort_by_key(|row| encoded.row(*row as usize));
@@ -444,7 +438,7 @@ pub fn sort(schema: &Schema, rows: RecordBatch) -> Result<RecordBatch> {
     take_record_batch(&rows, &UInt32Array::from(order)).map_err(defect)
 }
 
-/// Sorted rows with equal keys made one, as the schema says; as they are where all rows stay.
+/// Combine sorted rows with equal keys according to the key model. DUPLICATE KEY rows are returned unchanged.
 pub fn combine(schema: &Schema, sorted: RecordBatch) -> Result<Vec<RecordBatch>> {
     if schema.model.is_duplicate() {
         return Ok(vec![sorted]);
@@ -452,7 +446,7 @@ pub fn combine(schema: &Schema, sorted: RecordBatch) -> Result<Vec<RecordBatch>>
     Merge::new(Shape::whole(schema)?, [std::iter::once(Ok(sorted))])?.collect()
 }
 
-/// An Arrow error on batches that we made.
+/// Convert an Arrow error. Coffer built the batches, so it indicates a bug.
 fn defect(error: ArrowError) -> Error {
     Error::bug(format!("merge: {error}"))
 }

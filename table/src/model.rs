@@ -1,7 +1,8 @@
 //! Key models: what happens to rows with equal keys.
 //!
-//! DUPLICATE keeps them all. UNIQUE and PRIMARY keep the last, or the one with the largest sequence value. AGGREGATE makes one row of them, each value column by its own
-//! [`Aggregate`]. "Last" is by version, within a load by the order of its rows.
+//! DUPLICATE keeps them all. UNIQUE and PRIMARY keep the last, or the one with the largest sequence value. AGGREGATE
+//! combines them into one row, using each value column's [`Aggregate`]. "Last" means by version, then by row order
+//! within a load.
 
 use crate::types::ColumnType;
 use serde::{Deserialize, Serialize};
@@ -11,19 +12,19 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Model {
-    /// All of them stay.
+    /// All rows are kept.
     #[default]
     Duplicate,
-    /// They become one row.
+    /// Rows with equal keys are aggregated into one.
     Aggregate,
-    /// The last one stays.
+    /// The last row with each key is kept.
     Unique,
     /// StarRocks' form of [`Model::Unique`]. Key columns are NOT NULL.
     Primary,
 }
 
 impl Model {
-    /// Whether all rows stay.
+    /// Whether rows with equal keys are all kept.
     pub fn is_duplicate(&self) -> bool {
         *self == Model::Duplicate
     }
@@ -34,7 +35,7 @@ impl Model {
     }
 }
 
-/// As in `AGGREGATE KEY`.
+/// Prints the keyword that precedes `KEY`, as in `AGGREGATE KEY`.
 impl fmt::Display for Model {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -46,27 +47,28 @@ impl fmt::Display for Model {
     }
 }
 
-/// How the values of a column become one.
+/// How a value column is aggregated over rows with equal keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Aggregate {
-    /// The sum; NULLs are left out. A sum that leaves the range of its type goes on from the other end of it, so that
-    /// the order of merging does not matter; sums of floating point depend on that order in their last digits.
+    /// The sum, ignoring NULLs. It wraps on overflow, so that the merge order does not matter; only the last digits of
+    /// floating point sums depend on that order.
     Sum,
-    /// The smallest; NULLs are left out.
+    /// The minimum, ignoring NULLs.
     Min,
-    /// The largest; NULLs are left out.
+    /// The maximum, ignoring NULLs.
     Max,
-    /// The last, also when it is NULL.
+    /// The last value, even if it is NULL.
     Replace,
-    /// The last that is not NULL.
+    /// The last value that is not NULL.
     ReplaceIfNotNull,
-    /// The sequence column of a UNIQUE or PRIMARY KEY table: the row with its largest value stays. NULL is the smallest.
+    /// The sequence column of a UNIQUE or PRIMARY KEY table: the row with the largest value is kept. NULL is the
+    /// smallest.
     Sequence,
 }
 
 impl Aggregate {
-    /// Those that CREATE TABLE names after a column type.
+    /// The aggregates that CREATE TABLE accepts after a column type, by keyword.
     pub const NAMED: [(&'static str, Aggregate); 5] = [
         ("SUM", Aggregate::Sum),
         ("MIN", Aggregate::Min),
@@ -75,7 +77,7 @@ impl Aggregate {
         ("REPLACE_IF_NOT_NULL", Aggregate::ReplaceIfNotNull),
     ];
 
-    /// Whether a column of this type can have it.
+    /// Whether this aggregate supports columns of type `kind`.
     pub fn takes(self, kind: ColumnType) -> bool {
         match self {
             Aggregate::Sum => kind.is_numeric(),
@@ -86,7 +88,7 @@ impl Aggregate {
     }
 }
 
-/// As in CREATE TABLE.
+/// Prints the keyword used in CREATE TABLE.
 impl fmt::Display for Aggregate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = Aggregate::NAMED.iter().find(|(_, known)| known == self).map_or("SEQUENCE", |(name, _)| *name);

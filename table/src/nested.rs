@@ -18,7 +18,7 @@ enum Style {
     Json,
 }
 
-/// One value of any Arrow type as Doris prints it inside a nested value. A load reads it back unchanged.
+/// Format one value of any Arrow type as Doris prints it inside a nested value. A load reads it back unchanged.
 pub fn format(array: &dyn Array, row: usize) -> String {
     let mut out = String::new();
     write(&mut out, array, row, Style::Doris);

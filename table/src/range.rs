@@ -7,7 +7,7 @@ use std::collections::HashSet;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scalar {
-    /// Any whole number type.
+    /// Any integer type.
     Int(i128),
     /// Days since 1970-01-01.
     Date(i32),
@@ -19,9 +19,9 @@ pub enum Scalar {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ListValue {
-    /// NULL.
+    /// The SQL NULL value.
     Null,
-    /// A whole number, date or time; BOOLEAN is 0 or 1.
+    /// An integer, date or time; BOOLEAN is 0 or 1.
     Value(Scalar),
     /// CHAR and VARCHAR.
     Text(String),
@@ -33,18 +33,18 @@ pub enum ListValue {
 pub enum Bound {
     /// Below every value.
     Min,
-    /// At a value.
+    /// A finite bound.
     Value(Scalar),
     /// MAXVALUE: above every value.
     Max,
 }
 
-/// `[lower, upper)`. Both have one bound per partition column; none at all in a LIST partition.
+/// The range `[lower, upper)`, with one bound per partition column on each side. A LIST partition has no bounds.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeyRange {
-    /// Inclusive.
+    /// The inclusive lower bound.
     pub lower: Vec<Bound>,
-    /// Exclusive.
+    /// The exclusive upper bound.
     pub upper: Vec<Bound>,
     /// The keys of a LIST partition; empty for a range.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -52,22 +52,22 @@ pub struct KeyRange {
 }
 
 impl KeyRange {
-    /// A range.
+    /// Create the range `[lower, upper)`.
     pub fn new(lower: Vec<Bound>, upper: Vec<Bound>) -> KeyRange {
         KeyRange { lower, upper, list: Vec::new() }
     }
 
-    /// A list of keys.
+    /// Create the key set of a LIST partition.
     pub fn of_list(list: Vec<Vec<ListValue>>) -> KeyRange {
         KeyRange { lower: Vec::new(), upper: Vec::new(), list }
     }
 
-    /// Whether a key lies inside.
+    /// Whether `key` is within the range.
     pub fn contains(&self, key: &[Bound]) -> bool {
         self.lower.as_slice() <= key && key < self.upper.as_slice()
     }
 
-    /// Whether both hold the same keys, in whichever order a list names them.
+    /// Whether both have the same keys, ignoring the order of lists.
     pub fn has_keys_of(&self, other: &KeyRange) -> bool {
         let [ours, theirs] = [self, other].map(|range| range.list.iter().collect::<HashSet<_>>());
         self.lower == other.lower && self.upper == other.upper && ours == theirs
@@ -81,7 +81,7 @@ impl KeyRange {
         self.lower < other.upper && other.lower < self.upper
     }
 
-    /// Whether no key lies inside.
+    /// Whether the range contains no key.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty() && self.lower >= self.upper
     }
@@ -119,7 +119,7 @@ mod tests {
         };
         assert!(list(&[1, 2]).overlaps(&list(&[2, 3])) && !list(&[1, 2]).overlaps(&list(&[3])));
         assert!(!list(&[1]).is_empty());
-        // What was written before there were lists is read, and ranges are written as they were.
+        // Data written before LIST partitions existed still parses, and ranges serialize as before.
         let text = serde_json::to_string(&range(1, 5)).unwrap();
         assert!(!text.contains("list") && serde_json::from_str::<KeyRange>(&text).unwrap() == range(1, 5));
     }

@@ -1,4 +1,4 @@
-//! Which tablet each row of a batch goes to: the rules of [`crate::layout`], carried out a column at a time.
+//! Routes the rows of a batch to tablets by the rules of [`crate::layout`], one column at a time.
 
 use crate::layout::{Layout, LayoutPartition};
 use crate::list;
@@ -13,12 +13,11 @@ use arrow::datatypes::{
 use coffer_stdx::{Error, Result};
 use std::collections::{BTreeSet, HashMap};
 
-/// Bytes that stand for NULL in the bucket hash.
 const NULL_BYTES: [u8; 4] = [0; 4];
-/// Target of a row that no partition takes.
+/// The target of a row that matches no partition.
 const NOWHERE: u32 = u32::MAX;
 
-/// Routes the batches of one load. Keeps the turn of RANDOM tables between batches.
+/// Routes the batches of one load. Keeps the round-robin position of RANDOM tables between batches.
 #[derive(Debug)]
 pub struct Router {
     partition_columns: Vec<usize>,
@@ -31,14 +30,14 @@ pub struct Router {
 /// Where the rows of one batch go.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Routed {
-    /// Tablet id and its rows, ascending; only tablets that get rows.
+    /// Each tablet that gets rows, with its row indices in ascending order.
     pub tablets: Vec<(u64, Vec<u32>)>,
-    /// Rows that no partition takes.
+    /// Indices of the rows that match no partition.
     pub unroutable: Vec<u32>,
 }
 
 impl Router {
-    /// A router for whole rows of a table.
+    /// Create a router for complete rows of a table.
     pub fn new(schema: &Schema, layout: &Layout) -> Result<Router> {
         let partition_columns = positions(schema, &layout.partition_columns, "partition", list::is_list_key)?;
         let bucket_columns = positions(schema, &layout.bucket_columns, "bucket", ColumnType::is_hash_key)?;
@@ -51,8 +50,8 @@ impl Router {
         Ok(Router { partition_columns, partition_kinds, bucket_columns, partitions, turn: 0 })
     }
 
-    /// Begin the turns of a RANDOM table at a bucket that depends on the load. Else the first bucket would get the only row of
-    /// every small one.
+    /// Start a RANDOM table's round-robin at a bucket derived from the transaction id. Otherwise every small load would
+    /// go to the first bucket.
     pub fn for_load(self, transaction: u64) -> Router {
         Router { turn: u64::from(crc32c::crc32c(&transaction.to_le_bytes())), ..self }
     }
@@ -86,7 +85,7 @@ impl Router {
         columns.map(|(column, kind)| list::value_at(batch.column(*column), *kind, row)).collect()
     }
 
-    /// The name of a partition column's value is in the message of rows that fit nowhere; here are their positions.
+    /// The positions of the partition columns, for the error message about rows that match no partition.
     pub fn partition_columns(&self) -> &[usize] {
         &self.partition_columns
     }
@@ -113,7 +112,7 @@ impl Router {
         Ok(keys.chunks_exact(width).map(|key| self.partitions.find(key)).collect())
     }
 
-    /// Number of the partition that lists the key of a row, or [`NOWHERE`].
+    /// The index of the LIST partition that has a row's key, or [`NOWHERE`].
     fn listed(&self, batch: &RecordBatch, row: usize) -> u32 {
         self.partitions.keys.get(&self.key(batch, row)).copied().unwrap_or(NOWHERE)
     }
@@ -141,7 +140,7 @@ struct Partitions {
     width: usize,
     lowers: Vec<i128>,
     uppers: Vec<i128>,
-    /// Number of the partition of each key, in a table of LIST partitions.
+    /// The partition index of each key, for LIST partitions.
     keys: HashMap<Vec<ListValue>, u32>,
     /// First position in `tablets` and the number of tablets, per partition.
     spans: Vec<(u32, u32)>,
@@ -192,7 +191,7 @@ impl Partitions {
         Ok(())
     }
 
-    /// Number of the partition that takes a key, or [`NOWHERE`].
+    /// The index of the partition that contains `key`, or [`NOWHERE`].
     fn find(&self, key: &[i128]) -> u32 {
         let (mut low, mut high) = (0, self.spans.len());
         while low < high {
@@ -209,7 +208,7 @@ impl Partitions {
         &bounds[partition * self.width..(partition + 1) * self.width]
     }
 
-    /// Position in `tablets`.
+    /// The position in `tablets` for a partition and bucket hash, or [`NOWHERE`].
     fn tablet(&self, partition: u32, hash: u64) -> u32 {
         match self.spans.get(partition as usize) {
             Some((first, count)) => first + (hash % u64::from(*count)) as u32,
@@ -268,7 +267,7 @@ pub fn hash_rows(batch: &RecordBatch, columns: &[usize]) -> Result<Vec<u32>> {
     Ok(hashes)
 }
 
-/// Whole numbers, dates, times and unscaled decimals as i128, row by row.
+/// Call `each` with every integer, date, time or unscaled decimal as an i128.
 fn for_each_number(array: &ArrayRef, mut each: impl FnMut(usize, Option<i128>)) -> Result<()> {
     match array.data_type() {
         DataType::Boolean => {
@@ -348,7 +347,7 @@ mod tests {
         let mut bytes = 7_i128.to_le_bytes().to_vec();
         bytes.extend(b"ab");
         assert_eq!(hashes, [crc32c::crc32c(&bytes), crc32c::crc32c(&[0; 8])]);
-        // Part of the format: these numbers never change.
+        // These hashes are part of the backup format and must never change.
         assert_eq!(hashes, [4_143_553_809, 2_351_477_386]);
     }
 
@@ -369,7 +368,7 @@ mod tests {
         let routed = router.route(&batch(vec![None; 5], vec![None; 5], names)).unwrap();
         assert_eq!(routed.tablets, [(10, vec![0, 4]), (20, vec![1, 3])]);
         assert_eq!(routed.unroutable, [2]);
-        // Text has no ranges here.
+        // Text columns cannot be RANGE partition keys.
         let ranged = Layout { partitions: vec![partition(1, Some((Bound::Min, Bound::Max)), &[1])], ..layout };
         assert!(Router::new(&schema(), &ranged).is_err());
     }
@@ -384,7 +383,7 @@ mod tests {
             };
             let row = batch(vec![Some(1)], vec![None], vec![None]);
             let mut counts = vec![0; buckets as usize];
-            // Their ids are not one after the other.
+            // Transaction ids of one table are not consecutive.
             for transaction in (5_000..7_000).step_by(2) {
                 let mut router = Router::new(&schema(), &layout).unwrap().for_load(transaction);
                 counts[router.route(&row).unwrap().tablets[0].0 as usize] += 1;

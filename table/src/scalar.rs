@@ -1,4 +1,4 @@
-//! Partition bounds as text: what CREATE TABLE says and what SHOW PARTITIONS prints.
+//! Partition bounds as text: parsed from CREATE TABLE and printed by SHOW PARTITIONS.
 
 use crate::calendar;
 use crate::range::{Bound, KeyRange, Scalar};
@@ -45,7 +45,7 @@ impl Scalar {
     }
 }
 
-/// Smallest and largest value of a whole number type; `None` for the other types.
+/// The minimum and maximum of an integer type; `None` for other types.
 pub fn whole_range(kind: ColumnType) -> Option<(i128, i128)> {
     Some(match kind {
         ColumnType::TinyInt => (i8::MIN.into(), i8::MAX.into()),
@@ -66,7 +66,7 @@ impl Bound {
             Bound::Min => match kind {
                 ColumnType::Date => calendar::format_date(calendar::FIRST_DAY),
                 ColumnType::DateTime { .. } => format!("{} 00:00:00", calendar::format_date(calendar::FIRST_DAY)),
-                // As clients know the end of the type, though values here have a digit less.
+                // Print the minimum that clients expect, although Coffer's LARGEINT has one digit less.
                 ColumnType::LargeInt => i128::MIN.to_string(),
                 _ => whole_range(kind).map_or_else(|| "MINVALUE".to_owned(), |(lowest, _)| lowest.to_string()),
             },

@@ -14,29 +14,30 @@ pub use past::{Added, Past, PastColumn};
 /// One column.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Column {
-    /// Name as written; compared without regard to ASCII case.
+    /// The name as written; compared ignoring ASCII case.
     pub name: String,
-    /// Type.
+    /// The column's type.
     pub kind: ColumnType,
     /// Whether NULL is allowed.
     pub nullable: bool,
-    /// DEFAULT as text in the form a load file would have, or CURRENT_TIMESTAMP or CURRENT_DATE, which stand for the time
-    /// of the load ([`Column::default_at`]), or `AUTO_INCREMENT(start)`; `None` without a DEFAULT clause.
+    /// The DEFAULT clause, if any: load file text, `AUTO_INCREMENT(start)`, or CURRENT_TIMESTAMP or CURRENT_DATE for
+    /// the time of the load ([`Column::default_at`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default: Option<String>,
-    /// Whether rows are sorted by it; key columns come first.
+    /// Whether this is a key column, by which rows are sorted. Key columns come first.
     #[serde(default)]
     pub key: bool,
-    /// COMMENT.
+    /// The column's COMMENT.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub comment: String,
-    /// How values of rows with equal keys become one: those of an AGGREGATE KEY table have one, and so has a sequence column.
+    /// How rows with equal keys are aggregated. Set for the value columns of an AGGREGATE KEY table, and for a sequence
+    /// column.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aggregate: Option<Aggregate>,
 }
 
 impl Column {
-    /// A value column that takes NULL and has no DEFAULT.
+    /// A nullable value column without a DEFAULT.
     pub fn new(name: &str, kind: ColumnType) -> Column {
         Column {
             name: name.to_owned(),
@@ -49,7 +50,7 @@ impl Column {
         }
     }
 
-    /// See [`Schema::is_extended`].
+    /// Whether the column uses an extended type or attribute; see [`Schema::is_extended`].
     pub fn is_extended(&self) -> bool {
         !self.kind.is_ordered()
             || matches!(self.kind, ColumnType::Binary { .. })
@@ -68,12 +69,12 @@ impl Column {
         start.is_some_and(|start| start.eq_ignore_ascii_case(word))
     }
 
-    /// Whether UPDATE sets it to the current time: its `default` ends with ON UPDATE CURRENT_TIMESTAMP.
+    /// Whether UPDATE sets the column to the current time, because its `default` ends with ON UPDATE CURRENT_TIMESTAMP.
     pub fn updates_to_now(&self) -> bool {
         self.default_is_now() && self.default.as_ref().is_some_and(|text| text.contains(" ON UPDATE "))
     }
 
-    /// DEFAULT as text in the form a load file would have, for rows loaded at this time (microseconds since 1970, UTC).
+    /// The DEFAULT as load file text, for rows loaded at `now_us` (microseconds since 1970, UTC).
     pub fn default_at(&self, now_us: i64) -> Option<String> {
         match self.kind {
             ColumnType::DateTime { scale } if self.default_is_now() => Some(calendar::format_datetime(now_us, scale)),
@@ -89,12 +90,12 @@ impl Column {
 /// The columns of a table, key columns first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schema {
-    /// In table order.
+    /// The columns, in table order.
     pub columns: Vec<Column>,
     /// What happens to rows with equal keys.
     #[serde(default, skip_serializing_if = "Model::is_duplicate")]
     pub model: Model,
-    /// What ALTER TABLE did to the columns.
+    /// The history of column changes by ALTER TABLE.
     #[serde(default, skip_serializing_if = "Past::is_none")]
     pub past: Past,
 }
@@ -131,14 +132,14 @@ impl Schema {
         self.columns.iter().position(|column| column.name.eq_ignore_ascii_case(name))
     }
 
-    /// The Arrow schema of a batch of whole rows.
+    /// The Arrow schema of a batch with all columns.
     pub fn arrow(&self) -> SchemaRef {
         let fields: Vec<Field> =
             self.columns.iter().map(|column| Field::new(&column.name, column.kind.arrow(), column.nullable)).collect();
         Arc::new(ArrowSchema::new(fields))
     }
 
-    /// The Arrow schema of a file: columns under the names that files have for them.
+    /// The Arrow schema of a data file, which uses the columns' stored names.
     pub fn stored(&self) -> SchemaRef {
         if self.past.columns.is_empty() {
             return self.arrow();
@@ -147,7 +148,7 @@ impl Schema {
         Arc::new(ArrowSchema::new(self.columns.iter().map(field).collect::<Vec<_>>()))
     }
 
-    /// How the values of a column become one; `None` for key columns, and where all rows stay.
+    /// A column's aggregate; `None` for key columns and in DUPLICATE KEY tables.
     pub fn aggregate(&self, column: usize) -> Option<Aggregate> {
         let column = self.columns.get(column).filter(|column| !column.key)?;
         match self.model {
@@ -162,7 +163,7 @@ impl Schema {
         self.columns.iter().position(|column| column.aggregate == Some(Aggregate::Sequence))
     }
 
-    /// Whether it has a model, type or column attribute that needs metadata rules 9 and snapshot version 5.
+    /// Whether the schema has a model, type or column attribute that needs feature version 9 and snapshot version 5.
     pub fn is_extended(&self) -> bool {
         self.model == Model::Primary || self.columns.iter().any(Column::is_extended)
     }

@@ -3,7 +3,8 @@
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::DataType;
 
-/// Bytes of the values of a column. Equal values give equal sizes, so all replicas cut their files at the same rows.
+/// The size of a column's values in bytes. Equal values have equal sizes, so all replicas split their files at the same
+/// rows.
 pub fn value_bytes(array: &dyn Array) -> usize {
     let rows = array.len();
     let span = |offsets: &[i32]| (offsets[0] as usize, (offsets[rows] - offsets[0]) as usize);

@@ -15,11 +15,11 @@ use coffer_stdx::{Error, Result};
 /// How the type in a file relates to the column's type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fit {
-    /// It is the column's type.
+    /// The file has the column's type.
     Same,
-    /// The column's type holds all its values.
+    /// The column's type can hold all values of the file's type.
     Narrower,
-    /// It can hold values that the column's type cannot.
+    /// The file's type can hold values that the column's type cannot.
     Wider,
 }
 
@@ -38,7 +38,7 @@ impl Column {
         }
     }
 
-    /// Converts values of a file to the column's type. `Corrupt` if that would change one.
+    /// Converts a file's values to the column's type. Fails with `Corrupt` if that would change a value.
     pub fn convert_stored(&self, values: &ArrayRef) -> Result<ArrayRef> {
         let (stored, own) = (values.data_type(), self.kind.arrow());
         let converted = match self.fit(stored)? {
@@ -72,7 +72,8 @@ impl ColumnType {
     }
 }
 
-/// Ignores what differs between Parquet writers: the names of list and map members, and the width of offsets.
+/// Whether two types are equal, ignoring what differs between Parquet writers: the names of list and map members, and
+/// the width of offsets.
 fn is_same(stored: &DataType, own: &DataType) -> bool {
     use DataType::{Binary, BinaryView, LargeBinary, LargeList, LargeUtf8, List, Map, Struct, Utf8, Utf8View};
     match (stored, own) {
@@ -87,7 +88,7 @@ fn is_same(stored: &DataType, own: &DataType) -> bool {
     }
 }
 
-/// Whether ALTER TABLE can widen the one type to the other.
+/// Whether ALTER TABLE can widen `from` to `to`.
 fn widens(from: &DataType, to: &DataType) -> bool {
     use DataType::{Date32, Decimal128, Float32, Float64, Timestamp};
     match (from, to) {
@@ -108,7 +109,7 @@ fn cast(values: &ArrayRef, kind: &DataType) -> Option<ArrayRef> {
     cast_with_options(values, kind, &CastOptions { safe: false, ..CastOptions::default() }).ok()
 }
 
-/// Sums that were added in a wider type round or wrap as they would have in `own`.
+/// Narrow sums that were computed in a wider type, rounding or wrapping them as `own` would have.
 fn narrow_sums(values: &ArrayRef, own: &DataType) -> Option<ArrayRef> {
     let (scale, most) = match own {
         DataType::Float32 => return cast(values, own),

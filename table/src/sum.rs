@@ -1,15 +1,13 @@
-//! Sums of one column over rows with equal keys.
+//! Sums one column over rows with equal keys.
 //!
-//! Whole numbers and decimals are added in a ring: a sum that leaves the range of its type goes on from the other end, so
-//! that any order of merging gives the same value. For a decimal of p digits the ring has the 2 * 10^p - 1 values from
-//! -(10^p - 1) to 10^p - 1.
+//! Integers and decimals use modular arithmetic: a sum wraps around on overflow, so every merge order gives the same
+//! value. A decimal of p digits wraps within the 2 * 10^p - 1 values from -(10^p - 1) to 10^p - 1.
 
 use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, PrimitiveArray};
 use arrow::datatypes::{DataType, Decimal128Type, Float32Type, Float64Type, Int8Type, Int16Type, Int32Type, Int64Type};
 use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 
-/// A sum so far.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Sum {
     Whole(i128),
@@ -18,7 +16,7 @@ pub(crate) enum Sum {
 }
 
 impl Sum {
-    /// With the value of one row more; `None` is the sum of nothing, and NULL adds nothing.
+    /// Add one row's value to `before`. `None` is the empty sum, and NULL values are ignored.
     pub(crate) fn add(before: Option<Sum>, column: &ArrayRef, row: usize) -> Result<Option<Sum>> {
         if column.is_null(row) {
             return Ok(before);
@@ -45,7 +43,6 @@ impl Sum {
         }))
     }
 
-    /// Sums as a column.
     pub(crate) fn column(sums: &[Option<Sum>], kind: &DataType) -> Result<ArrayRef> {
         Ok(match kind {
             DataType::Int8 => whole::<Int8Type>(sums, |value| value as i8),
@@ -80,7 +77,7 @@ fn whole<T: ArrowPrimitiveType>(sums: &[Option<Sum>], cut: impl Fn(i128) -> T::N
     Arc::new(PrimitiveArray::<T>::from_iter(sums.iter().map(|sum| sum.and_then(number).map(&cut))))
 }
 
-/// Add in the ring of decimals of so many digits.
+/// Add two decimals, wrapping around at `precision` digits.
 fn add_digits(a: i128, b: i128, precision: u8) -> i128 {
     let most = 10_i128.pow(u32::from(precision.min(38))) - 1;
     if a > 0 && b > most - a {

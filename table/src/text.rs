@@ -1,9 +1,9 @@
-//! Text fields, as load files have them, into typed Arrow columns.
+//! Parses the text fields of load files into typed Arrow columns.
 //!
-//! Numbers, dates and times may have ASCII blanks around them; text is taken as it is. Decimals with more digits after
-//! the point than the column are rounded half up, away from zero. Integer columns take `3.0`, `1e3`, `true` and
-//! `false`, but not `3.5`. Whatever else does not fit exactly is refused with a
-//! [`Misfit`], and the row that holds it can be abandoned as a whole: a [`BatchBuilder`] only ever grows by whole rows.
+//! Numbers, dates and times may have surrounding ASCII whitespace; text is stored unchanged. Decimals with more
+//! fractional digits than the column are rounded half away from zero. Integer columns accept `3.0`, `1e3`, `true` and
+//! `false`, but not `3.5`. Any other inexact value is rejected with a [`Misfit`], and its row can be abandoned: a
+//! [`BatchBuilder`] only grows by complete rows.
 
 mod builder;
 mod json;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 /// Why a field does not fit its column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Misfit {
-    /// The text is no value of the type, or one out of its range.
+    /// The text is not a valid value of the type, or is out of range.
     Value,
     /// More bytes than the column holds.
     TooLong,
@@ -38,7 +38,7 @@ pub enum Misfit {
 }
 
 impl Misfit {
-    /// One sentence for people: column, cause, and the start of the text.
+    /// A one-sentence message for the user, with the column, the cause and the start of the text.
     pub fn describe(self, schema: &Schema, column: usize, text: Option<&[u8]>) -> String {
         let column = &schema.columns[column];
         let text = text.unwrap_or_default();
@@ -68,10 +68,10 @@ impl Misfit {
     }
 }
 
-/// Bytes of a field shown in a message.
+/// Maximum bytes of a field shown in an error message.
 const SHOWN_BYTES: usize = 64;
 
-/// Builds batches of whole rows in table column order.
+/// Builds batches of complete rows in table column order.
 #[derive(Debug)]
 pub struct BatchBuilder {
     arrow: SchemaRef,
@@ -92,33 +92,33 @@ impl BatchBuilder {
         self
     }
 
-    /// Give the current row its value in one column; each column exactly once per row. `None` is NULL.
+    /// Set one column of the current row; `None` is NULL. Call exactly once per column and row.
     pub fn push(&mut self, column: usize, text: Option<&[u8]>) -> Result<(), Misfit> {
         self.columns[column].push(text)
     }
 
-    /// The current row is complete.
+    /// Complete the current row.
     pub fn end_row(&mut self) {
         self.rows += 1;
         debug_assert!(self.columns.iter().all(|column| column.len() == self.rows), "a column was not filled");
     }
 
-    /// Forget what was pushed of the current row.
+    /// Discard the values pushed for the current row.
     pub fn abandon_row(&mut self) {
         self.columns.iter_mut().for_each(|column| column.truncate(self.rows));
     }
 
-    /// Complete rows.
+    /// Number of complete rows.
     pub fn rows(&self) -> usize {
         self.rows
     }
 
-    /// Memory of the values, about.
+    /// Approximate memory of the values, in bytes.
     pub fn bytes(&self) -> usize {
         self.columns.iter().map(ValueBuilder::bytes).sum()
     }
 
-    /// The rows so far as a batch; the builder is empty again.
+    /// Return the complete rows as a batch and reset the builder.
     pub fn finish(&mut self) -> Result<RecordBatch> {
         self.abandon_row();
         let arrays = self.columns.iter_mut().map(ValueBuilder::finish).collect::<Result<Vec<_>>>()?;
@@ -152,7 +152,7 @@ enum Values {
     Text { offsets: Vec<i32>, data: Vec<u8> },
 }
 
-/// Run `$do` with `$values` bound to the vector of any but the text variant; `$text` handles that one.
+/// Run `$do` with `$values` bound to the variant's vector, or `$text` for the text variant.
 macro_rules! each_vector {
     ($self:expr, $values:ident => $do:expr, $offsets:ident, $data:ident => $text:expr) => {
         match $self {
@@ -325,7 +325,7 @@ fn parse_whole(text: &[u8]) -> Result<i64, Misfit> {
         if digit > 9 {
             return parse_integral(text).and_then(|value| value.try_into().ok()).ok_or(Misfit::Value);
         }
-        // Negative numbers reach one further, so both are built below zero.
+        // Accumulate as a negative number, because the negative range is one larger.
         value = value.checked_mul(10).and_then(|value| value.checked_sub(digit)).ok_or(Misfit::Value)?;
     }
     if negative { Ok(value) } else { value.checked_neg().ok_or(Misfit::Value) }
@@ -344,7 +344,7 @@ fn parse_integral(text: &[u8]) -> Option<i128> {
     }
 }
 
-/// A number that is too large for the type does not fit; `inf` and `nan` are what they say.
+/// Parse a float. Numbers too large for the type are rejected; `inf` and `nan` are accepted.
 fn parse_float<T: std::str::FromStr + Into<f64> + Copy>(text: &[u8]) -> Result<T, Misfit> {
     let text = text.trim_ascii();
     let value: T = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or(Misfit::Value)?;
@@ -389,13 +389,14 @@ impl<'t> Written<'t> {
         self.whole.iter().chain(self.fraction)
     }
 
-    /// So many digits make the value with this scale; the next one rounds it. Below 0 none does.
+    /// The number of leading digits that form the value at `scale`; the next digit rounds it. If negative, the value
+    /// rounds to zero.
     fn kept(&self, scale: u8) -> i64 {
         self.whole.len() as i64 + i64::from(scale) + i64::from(self.exponent)
     }
 }
 
-/// How a decimal number, rounded to so many digits behind the point, compares with what is written.
+/// Compare a decimal rounded to `scale` fractional digits with its exact `text`.
 pub(crate) fn rounding(text: &[u8], scale: u8) -> Ordering {
     let Some(number) = Written::read(text) else { return Ordering::Equal };
     let kept = number.kept(scale);
@@ -408,7 +409,7 @@ pub(crate) fn rounding(text: &[u8], scale: u8) -> Ordering {
     }
 }
 
-/// A decimal number, `[+-]digits[.digits][e[+-]digits]`, as its unscaled value; `None` when it is none or does not fit.
+/// Parse `[+-]digits[.digits][e[+-]digits]` as an unscaled decimal; `None` if it is invalid or overflows.
 pub fn parse_decimal(text: &[u8], precision: u8, scale: u8) -> Option<i128> {
     let number = Written::read(text)?;
     let kept = number.kept(scale);

@@ -1,4 +1,4 @@
-//! Column types as operators write them, and the Arrow type that carries each.
+//! SQL column types and their Arrow types.
 
 pub(crate) mod container;
 
@@ -11,7 +11,7 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ColumnType {
-    /// BOOLEAN.
+    /// The BOOLEAN type.
     Boolean,
     /// TINYINT, 1 byte signed.
     TinyInt,
@@ -29,7 +29,7 @@ pub enum ColumnType {
     Double,
     /// DECIMAL(precision, scale), precision 1 to 38, scale 0 to precision.
     Decimal {
-        /// Digits in all.
+        /// Total number of digits.
         precision: u8,
         /// Digits after the point.
         scale: u8,
@@ -38,17 +38,17 @@ pub enum ColumnType {
     Date,
     /// DATETIME(scale), scale 0 to 6 digits of a second; no time zone.
     DateTime {
-        /// Digits after the second.
+        /// Number of fractional second digits.
         scale: u8,
     },
     /// CHAR(length), at most 255 bytes.
     Char {
-        /// Bytes.
+        /// Maximum length in bytes.
         length: u32,
     },
     /// VARCHAR(length), at most [`MAX_STRING_BYTES`].
     Varchar {
-        /// Bytes.
+        /// Maximum length in bytes.
         length: u32,
     },
     /// STRING, at most [`MAX_STRING_BYTES`].
@@ -59,14 +59,14 @@ pub enum ColumnType {
     Variant,
     /// VARBINARY(length), at most [`MAX_STRING_BYTES`].
     Binary {
-        /// Bytes.
+        /// Maximum length in bytes.
         length: u32,
     },
     /// ARRAY, MAP or STRUCT.
     Nested(Nested),
 }
 
-/// Longest STRING value, bytes.
+/// Maximum length of a STRING value in bytes.
 pub const MAX_STRING_BYTES: u32 = 1 << 20;
 
 impl ColumnType {
@@ -130,7 +130,7 @@ impl ColumnType {
         )
     }
 
-    /// Whether a table may be partitioned by ranges of this type: whole numbers, dates and times.
+    /// Whether RANGE partitioning supports this type: integers, dates and times.
     pub fn is_range_key(self) -> bool {
         matches!(
             self,
@@ -144,7 +144,7 @@ impl ColumnType {
         )
     }
 
-    /// Whether rows may be spread by a hash of this type: all ordered types but floating point.
+    /// Whether HASH distribution supports this type: all ordered types except floating point.
     pub fn is_hash_key(self) -> bool {
         self.is_ordered() && !matches!(self, ColumnType::Float | ColumnType::Double)
     }

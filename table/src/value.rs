@@ -1,4 +1,4 @@
-//! Single values of a column: from text in the form a load file would have, and back.
+//! Converts single column values from and to load file text.
 
 use crate::calendar::{format_date, format_datetime};
 use crate::model::Model;
@@ -9,7 +9,7 @@ use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::{Date32Type, Decimal128Type, DecimalType, Float32Type, TimestampMicrosecondType};
 use coffer_stdx::{Error, Result};
 
-/// The value, alone in an array; Invalid when the text is no value of the column.
+/// Parse one value into a one-element array; fails with `Invalid` if the text is not valid for the column.
 pub fn read_value(column: &Column, text: &str) -> Result<ArrayRef> {
     let one = Schema { columns: vec![column.clone()], model: Model::Duplicate, past: Past::default() };
     let mut builder = BatchBuilder::new(&one);
@@ -19,8 +19,8 @@ pub fn read_value(column: &Column, text: &str) -> Result<ArrayRef> {
     Ok(builder.finish()?.column(0).clone())
 }
 
-/// What the column makes of a text, as text that every wider type reads as the same value: a DECIMAL(5, 1) keeps 1.3 of
-/// `1.25`, and a FLOAT keeps 0.10000000149011612 of `0.1`.
+/// The value that the column stores for `text`, printed so that every wider type parses it as the same value.
+/// DECIMAL(5, 1) stores `1.25` as 1.3, and FLOAT stores `0.1` as 0.10000000149011612.
 pub fn kept_text(column: &Column, text: &str) -> Result<String> {
     let value = read_value(column, text)?;
     Ok(match column.kind {

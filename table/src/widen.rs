@@ -7,7 +7,7 @@ use crate::value::kept_text;
 use coffer_stdx::Result;
 
 impl Schema {
-    /// Gives a column a type that holds all values of its current one.
+    /// Changes a column to a type that holds all values of its current type.
     pub fn widen_column(&mut self, at: usize, kind: ColumnType) -> Result<()> {
         let before = self.columns[at].clone();
         // Existing rows keep the DEFAULT as the narrower type rounded it.

@@ -30,7 +30,8 @@ pub struct WidenedSums {
 }
 
 impl WidenedSums {
-    /// For batches with the columns of [`Shape::new`]. `None` when none of them is a widened SUM.
+    /// Create the stage columns for batches with the columns of [`Shape::new`]. Returns `None` if none is a widened
+    /// SUM.
     pub fn new(table: &Schema, values: &[usize]) -> Result<Option<WidenedSums>> {
         if values.iter().all(|at| table.summed_as(&table.columns[*at].name).is_empty()) {
             return Ok(None);
@@ -95,7 +96,8 @@ pub fn schema_of_file(table: &Schema, file: &FileSchema) -> Schema {
     schema
 }
 
-/// The first stage whose type holds the file's values. A file that predates the column contributes 0 or NULL to the first.
+/// The first stage whose type holds the file's values; stage 0 if the file predates the column, where it contributes 0
+/// or NULL.
 fn stage(table: &Schema, column: &str, file: &FileSchema) -> usize {
     let stored = table.stored_name(column);
     let Some(field) = file.fields().iter().find(|field| field.name().eq_ignore_ascii_case(stored)) else { return 0 };

@@ -1,25 +1,23 @@
-//! The time zone of a session or load: what `now()` and the like show, and what `unix_timestamp` takes a time for. Times
-//! that are stored have none.
+//! The time zone of a session or load. It determines the result of `now()` and similar functions, and how
+//! `unix_timestamp` interprets a time. Stored times have no zone.
 
 use crate::host_zones::offset;
 use arrow::array::timezone::Tz;
 use coffer_stdx::{Error, Result};
 
-/// A name that is none.
+/// MySQL's error number for an unknown time zone.
 const UNKNOWN_TIME_ZONE: u16 = 1298;
-/// Microseconds of a second.
 const SECOND_US: i64 = 1_000_000;
-/// Seconds of a day.
 const DAY_S: i64 = 86_400;
 
-/// The zone of a name: `SYSTEM` (which is UTC), `+02:00`, `Europe/Berlin`.
+/// Parse a zone name: `SYSTEM` (which is UTC), `+02:00` or `Europe/Berlin`.
 pub fn zone(name: &str) -> Result<Tz> {
     let name = standard(name);
     let error = || Error::invalid(format!("Unknown or incorrect time zone: '{name}'")).numbered(UNKNOWN_TIME_ZONE);
     name.parse().map_err(|_| error())
 }
 
-/// The name of a zone that Arrow knows.
+/// Map a zone name to one that Arrow accepts.
 pub fn standard(name: &str) -> &str {
     match name.trim() {
         system if system.eq_ignore_ascii_case("system") || system.is_empty() => "UTC",
@@ -28,7 +26,7 @@ pub fn standard(name: &str) -> &str {
     }
 }
 
-/// For an abbreviation that is accepted as a zone but has several meanings: the one it gets, and what to write instead.
+/// For an accepted but ambiguous abbreviation, a message with the meaning that applies and the names to use instead.
 pub fn ambiguity(name: &str) -> Option<String> {
     let name = name.trim().to_ascii_uppercase();
     let (meaning, others) = match name.as_str() {
@@ -42,15 +40,16 @@ pub fn ambiguity(name: &str) -> Option<String> {
     ))
 }
 
-/// Microseconds of UTC as those that a clock in the zone shows.
+/// Convert UTC microseconds to local time in `zone`.
 pub fn to_local(micros: i64, zone: Tz) -> Option<i64> {
     micros.checked_add(offset(micros.div_euclid(SECOND_US), zone)? * SECOND_US)
 }
 
-/// The other way, in whole seconds. A time that a clock shows twice is the first; one that it skips is the moment when it does.
+/// Convert local microseconds to UTC seconds. An ambiguous time maps to its first occurrence, and a skipped time to the
+/// moment of the transition.
 pub fn to_utc_seconds(micros: i64, zone: Tz) -> Option<i64> {
     let local = micros.div_euclid(SECOND_US);
-    // No clock is more than a day away from UTC.
+    // No zone is more than a day away from UTC.
     let (mut before, mut after) = (local - DAY_S, local + DAY_S);
     let old = offset(before, zone)?;
     let new = offset(local - old, zone)?;
@@ -76,7 +75,7 @@ mod tests {
             assert_eq!(local - summer, hours * 1_800 * SECOND_US, "{name}");
             assert_eq!(to_utc_seconds(local, zone(name).unwrap()), Some(summer / SECOND_US), "{name}");
         }
-        // Berlin skipped from 2 to 3 at 01:00 UTC, Samoa a whole day at 10:00 UTC.
+        // Berlin skipped from 02:00 to 03:00 at 01:00 UTC, and Samoa skipped a whole day at 10:00 UTC.
         for (name, skipped, moment) in [
             ("Europe/Berlin", [1_711_850_400, 1_711_853_999], 1_711_846_800),
             ("Pacific/Apia", [1_325_203_200, 1_325_289_599], 1_325_239_200),
@@ -85,7 +84,7 @@ mod tests {
                 assert_eq!(to_utc_seconds(local * SECOND_US, zone(name).unwrap()), Some(moment), "{name} {local}");
             }
         }
-        // Berlin showed 02:30 twice, first at 00:30 UTC, and 03:00 once.
+        // In Berlin 02:30 occurred twice, first at 00:30 UTC, and 03:00 once.
         for (local, utc) in [(1_729_996_200, 1_729_989_000), (1_729_998_000, 1_729_994_400)] {
             assert_eq!(to_utc_seconds(local * SECOND_US, zone("Europe/Berlin").unwrap()), Some(utc));
         }

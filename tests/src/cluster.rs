@@ -12,14 +12,13 @@ use std::time::Duration;
 use tempfile::TempDir;
 use toml::{Table, Value};
 
-/// How long a cluster may take until it is whole.
+/// Timeout for all nodes of a cluster to become ready.
 pub const READY_LIMIT: Duration = Duration::from_secs(60);
-/// The file with the secret of the cluster's processes.
 const SECRET_FILE: &str = "cluster.secret";
 /// The broker group's name.
 pub const BROKER: &str = "local_broker";
 
-/// What to start.
+/// Configures a test cluster.
 #[derive(Debug, Clone)]
 pub struct Builder {
     frontends: usize,
@@ -49,13 +48,13 @@ impl Builder {
         self
     }
 
-    /// Start the processes without telling the frontend about backends and brokers.
+    /// Start the processes without registering the backends and brokers with the frontend.
     pub fn strangers(mut self) -> Builder {
         self.join = false;
         self
     }
 
-    /// With disks whose power can be cut: [`Cluster::cut_power`].
+    /// Simulate the disks, so that [`Cluster::cut_power`] can be used.
     pub fn power_cuts(mut self) -> Builder {
         self.power = true;
         self
@@ -93,7 +92,7 @@ impl Builder {
         let environment = power.as_ref().map(Power::environment).unwrap_or_default();
         nodes.iter_mut().for_each(|node| node.environment.clone_from(&environment));
         let cluster = Cluster { nodes, power, dir: Some(dir), _ports: ports };
-        // A frontend beside the first starts when it was added.
+        // Frontends other than the first start only after they are registered.
         for node in cluster.nodes.iter().filter(|node| node.mysql.is_empty() || node.name == "fe-1") {
             node.start()?;
         }
@@ -133,7 +132,7 @@ impl Builder {
             "fe" => {
                 table.insert("host".into(), text("127.0.0.1"));
                 table.insert("meta_dir".into(), text(&data));
-                // All frontends share it; on the disk of one it can be lost with the power.
+                // All frontends share the key file. With power cuts it is on the node's own disk, where it can be lost.
                 let key = if self.power { node.data.join("key") } else { repos.to_owned() };
                 let key = key.with_file_name("metadata.key").display().to_string();
                 table.insert("metadata_key_file".into(), text(&key));
@@ -161,7 +160,7 @@ impl Builder {
     }
 }
 
-/// What the processes of the cluster share, for them alone.
+/// Write the cluster secret to a file that only its owner can read.
 fn write_secret(path: &Path) -> anyhow::Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
     let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
@@ -169,7 +168,7 @@ fn write_secret(path: &Path) -> anyhow::Result<()> {
     Ok(std::io::Write::write_all(&mut file, format!("test-secret-{unique:032x}").as_bytes())?)
 }
 
-/// A running cluster; everything ends and vanishes when it is dropped.
+/// A running cluster. Dropping it kills all processes and removes its directory.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -179,7 +178,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// One frontend, one backend, one broker unless said otherwise.
+    /// A builder that defaults to one frontend, one backend and one broker.
     pub fn builder() -> Builder {
         Builder { frontends: 1, backends: 1, brokers: 1, join: true, power: false, extra: Vec::new() }
     }
@@ -189,7 +188,7 @@ impl Cluster {
         self.dir.as_ref().map(TempDir::path).expect("the directory lives as long as the cluster")
     }
 
-    /// Where local repositories may lie.
+    /// The directory that may contain local repositories.
     pub fn repos(&self) -> PathBuf {
         self.dir().join("repos")
     }
@@ -214,18 +213,18 @@ impl Cluster {
         self.node("fe-1")
     }
 
-    /// Nodes whose name starts so.
+    /// The nodes whose name starts with `prefix`.
     pub fn of(&self, prefix: &str) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(move |node| node.name.starts_with(prefix))
     }
 
-    /// A session as root, with any frontend that answers.
+    /// A root session that connects to the first reachable frontend.
     pub fn sql(&self) -> Sql {
         let all: Vec<&str> = self.of("fe-").map(|node| node.mysql.as_str()).collect();
         Sql::new(&all.join(","))
     }
 
-    /// The frontend that leads, as seen by any that answers.
+    /// The current leader, as reported by any reachable frontend.
     pub async fn leader(&self) -> anyhow::Result<&Node> {
         eventually("a frontend leads", READY_LIMIT, || async {
             let rows = self.sql().query("SHOW FRONTENDS").await?;
@@ -237,7 +236,7 @@ impl Cluster {
         .await
     }
 
-    /// Tell the frontend about every backend and broker, and wait until all are alive.
+    /// Register every backend and broker with the frontend, and wait until all are alive.
     pub async fn join(&self) -> anyhow::Result<()> {
         let mut sql = self.sql();
         eventually("the frontend answers", READY_LIMIT, || async {
@@ -258,7 +257,7 @@ impl Cluster {
         self.until_alive().await
     }
 
-    /// Wait until the frontend leads and reports every node of ours alive.
+    /// Wait until there is a leader and every node is reported alive.
     pub async fn until_alive(&self) -> anyhow::Result<()> {
         eventually("every node is alive", READY_LIMIT, || async {
             self.nobody_died()?;
@@ -283,15 +282,15 @@ impl Cluster {
         .await
     }
 
-    /// kill -9 a node, start it again, wait until the cluster is whole.
+    /// kill -9 a node, restart it, and wait until all nodes are alive.
     pub async fn crash(&self, name: &str) -> anyhow::Result<()> {
         self.node(name).kill();
         self.node(name).start()?;
         self.until_alive().await.with_context(|| format!("after kill -9 of {name}"))
     }
 
-    /// Cut the power of nodes at one moment, with that of local repositories if a broker is among them; start them again, and
-    /// wait until the cluster is whole.
+    /// Cut the power of these nodes simultaneously, and of the local repositories if a broker is among them. Then
+    /// restart the nodes and wait until all are alive.
     pub async fn cut_power(&self, names: &[&str], loss: Loss) -> anyhow::Result<()> {
         let power = self.power.as_ref().context("a cluster with power_cuts")?;
         let repos = names.iter().any(|name| name.starts_with("broker")).then_some("repos");
@@ -327,7 +326,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             eprintln!("{}", self.logs());
         }
-        // It says and notes what it finds; `tests/run` fails for it.
+        // The script prints and records any leaked secret, which makes `tests/run` fail.
         let test = std::thread::current().name().unwrap_or("a test").to_owned();
         let _ = std::process::Command::new(crate::crate_dir().join("leaks")).arg(self.dir()).arg(test).status();
         if std::env::var_os("COFFER_TEST_KEEP").is_some()

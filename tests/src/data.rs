@@ -1,4 +1,4 @@
-//! A table with every kind of column, rows made from a seed, and a way to compare what is in it.
+//! A test table with many column types, seeded row generation, and a fingerprint for comparing contents.
 
 use crate::mysql::Sql;
 use std::fmt::Write;
@@ -6,7 +6,7 @@ use std::fmt::Write;
 /// The columns of [`create`], in order.
 pub const COLUMNS: [&str; 11] = ["id", "day", "at", "flag", "tiny", "big", "huge", "amount", "ratio", "code", "note"];
 
-/// The statement that creates the table: three months, hash buckets.
+/// The CREATE TABLE statement, with three monthly partitions and hash buckets.
 pub fn create(table: &str, buckets: u32, replicas: u32) -> String {
     format!(
         "CREATE TABLE {table} (
@@ -66,7 +66,7 @@ pub async fn fingerprint(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<Strin
     Ok(rows.into_iter().next().unwrap_or_default())
 }
 
-/// xorshift64*: enough for test data, the same everywhere.
+/// xorshift64*: good enough for test data, and identical on every platform.
 struct Random(u64);
 
 impl Random {

@@ -1,4 +1,4 @@
-//! Small disks that fill up and fail, where the user may mount file systems.
+//! Small disks that can be filled or made to fail. Requires permission to mount file systems.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::process::Command;
 pub struct SmallDisk(pub PathBuf);
 
 impl SmallDisk {
-    /// Mount one of so many MiB. `None` when this user may not.
+    /// Mount a disk of `mib` MiB. `None` if this user may not mount.
     pub fn mount(at: &Path, mib: u32) -> Option<SmallDisk> {
         std::fs::create_dir_all(at).ok()?;
         let size = format!("size={mib}m");
@@ -23,7 +23,7 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Take all room that is left, to the last byte.
+    /// Fill all remaining space.
     pub fn fill(&self) -> anyhow::Result<()> {
         let mut file = std::fs::File::create(self.0.join("filler"))?;
         let refused = loop {
@@ -35,7 +35,7 @@ impl SmallDisk {
         Ok(())
     }
 
-    /// Give back what [`SmallDisk::fill`] took.
+    /// Free the space that [`SmallDisk::fill`] used.
     pub fn empty(&self) -> anyhow::Result<()> {
         Ok(std::fs::remove_file(self.0.join("filler"))?)
     }

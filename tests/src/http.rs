@@ -1,4 +1,4 @@
-//! HTTP as `curl --location-trusted` speaks it: the request is repeated, with credentials, where the frontend points.
+//! HTTP helpers that act like `curl --location-trusted`: redirects are followed with the credentials.
 
 use crate::leaks;
 use crate::node::Node;
@@ -6,7 +6,7 @@ use anyhow::Context;
 use reqwest::{Client, StatusCode, redirect};
 use serde_json::Value;
 
-/// A client that follows no redirect by itself.
+/// A client that does not follow redirects automatically.
 pub fn client() -> anyhow::Result<Client> {
     Ok(Client::builder().no_proxy().redirect(redirect::Policy::none()).build()?)
 }
@@ -19,7 +19,7 @@ pub async fn get(node: &Node, path: &str) -> anyhow::Result<(StatusCode, String)
     Ok((status, text))
 }
 
-/// The second half of a two-phase load, at a frontend or backend as `user`; status and JSON answer.
+/// Commit or abort a two-phase load at a frontend or backend, as `user`. Returns the status and JSON response.
 pub async fn end_load(
     node: &Node,
     path: &str,
@@ -50,7 +50,7 @@ pub struct StreamLoad {
 }
 
 impl StreamLoad {
-    /// Into `database.table`, through the frontend, columns separated by `|`.
+    /// A load into `database.table` through the frontend, with columns separated by `|`.
     pub fn new(frontend: &Node, database: &str, table: &str) -> StreamLoad {
         let url = format!("http://{}/api/{database}/{table}/_stream_load", frontend.http);
         let load = StreamLoad { url, user: "root".into(), password: String::new(), headers: Vec::new() };
@@ -64,14 +64,14 @@ impl StreamLoad {
         self
     }
 
-    /// As another user.
+    /// Authenticate as another user.
     pub fn as_user(mut self, user: &str, password: &str) -> StreamLoad {
         (self.user, self.password) = (user.to_owned(), password.to_owned());
         self
     }
 
-    /// Send the bytes and return the JSON answer. The frontend is asked without them, as by a client that waits for 100
-    /// Continue: it answers a redirect at once and never reads a body.
+    /// Send the body and return the JSON response. The frontend gets an empty request, as from a client that waits for
+    /// 100 Continue, because it redirects immediately and never reads a body.
     pub async fn send(&self, body: impl Into<bytes::Bytes>) -> anyhow::Result<Value> {
         let client = client()?;
         let put = |url: &str, body: bytes::Bytes| {
@@ -91,7 +91,7 @@ impl StreamLoad {
         serde_json::from_str(&text).with_context(|| format!("{}: {status}: {text}", self.url))
     }
 
-    /// Send the bytes; the answer must be `Success`.
+    /// Send the body and fail unless the status is `Success`.
     pub async fn must_succeed(&self, body: impl Into<bytes::Bytes>) -> anyhow::Result<Value> {
         let answer = self.send(body).await?;
         anyhow::ensure!(answer["Status"] == "Success", "{}: {answer}", self.url);

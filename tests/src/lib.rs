@@ -1,9 +1,8 @@
-//! The cluster harness: real processes, free ports, temporary directories, and nothing left behind.
+//! The cluster test harness: real processes, free ports, temporary directories and complete cleanup.
 //!
-//! A test reads as a short story: start a [`Cluster`], speak SQL to it through [`Sql`], load files with
-//! [`http::StreamLoad`], hurt a [`Node`], and wait for what must come with [`eventually`]. The binaries are those of
-//! `COFFER_BIN_DIR`, else the ones cargo built beside the running test (`cargo build --workspace --bins` first;
-//! `tests/run` does).
+//! A typical test starts a [`Cluster`], runs SQL through [`Sql`], loads files with [`http::StreamLoad`], injects a
+//! fault into a [`Node`], and waits for the result with [`eventually`]. The binaries come from `COFFER_BIN_DIR`, or
+//! else from the running test's target directory (run `cargo build --workspace --bins` first, as `tests/run` does).
 
 pub mod cluster;
 pub mod data;
@@ -24,11 +23,11 @@ pub use mysql::Sql;
 pub use node::Node;
 pub use wait::eventually;
 
-/// The directory of a test's crate, for scripts and data. Cargo is asked at run time: a cached test may run in another
-/// checkout than it was built in.
+/// The test crate's directory, for scripts and data. It is read at run time, because a cached test may run in a
+/// different checkout from the one that built it.
 pub fn crate_dir() -> std::path::PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), Into::into)
 }
 
-/// What a test returns.
+/// The return type of tests.
 pub type Outcome = anyhow::Result<()>;

@@ -1,16 +1,16 @@
-//! Numbered loads into tables of [`crate::data::create`], and what a table holds after the first of them, whoever died meanwhile.
+//! Numbered, retried loads into tables of [`crate::data::create`], and a check of the resulting rows.
 
 use crate::data::{create, csv, fingerprint};
 use crate::http::StreamLoad;
 use crate::{Cluster, Outcome, eventually};
 use std::time::Duration;
 
-/// How long a load may take until it is acknowledged, on a busy machine.
+/// Timeout for a load to be acknowledged, allowing for a busy machine.
 const LIMIT: Duration = Duration::from_secs(240);
 /// Rows of one load.
 pub const ROWS: u64 = 60;
 
-/// Load into `d.table`, under one label, until it is acknowledged.
+/// Load into `d.table`, retrying with the same label until the load is acknowledged.
 pub async fn load(cluster: &Cluster, table: &str, number: u64) -> Outcome {
     eventually(&format!("load {number} into {table}"), LIMIT, || async {
         let load = StreamLoad::new(cluster.leader().await?, "d", table).header("timeout", "30");

@@ -1,4 +1,4 @@
-//! The offline tools on the only frontend of a cluster.
+//! Runs the offline metadata tools on a cluster's only frontend.
 
 use crate::Cluster;
 

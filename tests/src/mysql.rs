@@ -1,4 +1,4 @@
-//! A MySQL client that reads like the shell: statements in, text out, errors as values when asked for.
+//! A simple MySQL client for tests: results are text, and expected errors can be returned as values.
 
 use crate::leaks;
 use anyhow::Context;
@@ -6,14 +6,12 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, ServerError, Value};
 use std::time::Duration;
 
-/// How long a backup or restore job of a test may take.
+/// Timeout for a backup or restore job.
 pub const JOB_LIMIT: Duration = Duration::from_secs(120);
-/// How long one frontend may take to accept a login.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
-/// How long one statement may take.
 const STATEMENT_LIMIT: Duration = Duration::from_secs(90);
 
-/// One row.
+/// One result row, as (column, value) pairs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row(pub Vec<(String, Option<String>)>);
 
@@ -50,13 +48,13 @@ impl Sql {
         Sql { address, user, password: String::new(), database: None, conn: None }
     }
 
-    /// As another user.
+    /// Log in as another user.
     pub fn as_user(mut self, user: &str, password: &str) -> Sql {
         (self.user, self.password) = (user.to_owned(), password.to_owned());
         self
     }
 
-    /// With a current database from the handshake on.
+    /// Select a database in the handshake.
     pub fn in_database(mut self, database: &str) -> Sql {
         self.database = Some(database.to_owned());
         self
@@ -79,7 +77,7 @@ impl Sql {
         Ok(rows)
     }
 
-    /// With the first of the addresses that answers.
+    /// Connect to the first reachable address.
     async fn connect(&self) -> Result<Conn, mysql_async::Error> {
         let mut last = None;
         for address in self.address.split(',') {
@@ -121,19 +119,19 @@ impl Sql {
         self.query(statement).await.map(|_| ())
     }
 
-    /// Rows as text cells.
+    /// Run a statement and return its rows as text cells.
     pub async fn table(&mut self, statement: &str) -> anyhow::Result<Vec<Vec<String>>> {
         let rows = self.query(statement).await?;
         Ok(rows.iter().map(|row| row.texts().into_iter().map(str::to_owned).collect()).collect())
     }
 
-    /// The one cell of the one row.
+    /// Run a statement and return the first cell of its first row.
     pub async fn scalar(&mut self, statement: &str) -> anyhow::Result<String> {
         let rows = self.table(statement).await?;
         rows.into_iter().next().and_then(|row| row.into_iter().next()).with_context(|| format!("no row: {statement}"))
     }
 
-    /// The error a statement must give.
+    /// Run a statement that must fail, and return the server's error.
     pub async fn error(&mut self, statement: &str) -> anyhow::Result<ServerError> {
         let running = tokio::time::timeout(STATEMENT_LIMIT, self.attempt(statement));
         match running.await.with_context(|| format!("no answer in time: {statement}"))? {
@@ -143,7 +141,7 @@ impl Sql {
         }
     }
 
-    /// Wait until the last job of `SHOW BACKUP`/`SHOW RESTORE ...` ended, and return its row whatever the end is.
+    /// Wait until the last job of `SHOW BACKUP`/`SHOW RESTORE ...` is finished or cancelled, and return its row.
     pub async fn job_end(&mut self, show: &str) -> anyhow::Result<Row> {
         let started = std::time::Instant::now();
         loop {
@@ -156,7 +154,7 @@ impl Sql {
         }
     }
 
-    /// Wait until the last job finished well.
+    /// Wait for the last job to end, and fail unless it is FINISHED.
     pub async fn job_finished(&mut self, show: &str) -> anyhow::Result<Row> {
         let row = self.job_end(show).await?;
         anyhow::ensure!(row.get("State") == "FINISHED", "{show}: {row:?}");

@@ -1,8 +1,8 @@
-//! One real process: start, stop, kill, freeze. It ends with its test in every case.
+//! Starts, stops, kills and freezes one real process, which never outlives its test.
 //!
-//! Three nets catch a process: [`Node`]'s drop kills it, also when the test panics; and a watchdog shell, fed with
-//! process ids over a pipe, kills what is left when the test process itself dies (even by SIGKILL), because the pipe
-//! then closes. The watchdog stands in a process group of its own, so that Ctrl-C does not reach it first.
+//! Dropping a [`Node`] kills the process, also when the test panics. If the test process itself dies, even by SIGKILL,
+//! a watchdog shell that receives process ids over a pipe sees the pipe close and kills the rest. The watchdog has its
+//! own process group, so that Ctrl-C does not reach it first.
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal};
@@ -13,7 +13,6 @@ use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// How long a clean stop may take.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 /// Log lines shown when a test fails.
 const LOG_LINES: usize = 40;
@@ -21,7 +20,7 @@ const LOG_LINES: usize = 40;
 /// A process of a test cluster.
 #[derive(Debug)]
 pub struct Node {
-    /// `fe-1`, `be-2`, `broker-1`.
+    /// The node's name, such as `fe-1`, `be-2` or `broker-1`.
     pub name: String,
     /// MySQL address; frontends only.
     pub mysql: String,
@@ -29,15 +28,15 @@ pub struct Node {
     pub http: String,
     /// gRPC address.
     pub grpc: String,
-    /// Where its data lies.
+    /// The data directory.
     pub data: PathBuf,
-    /// Its configuration file.
+    /// The configuration file.
     pub config: PathBuf,
-    /// Its log.
+    /// The log file.
     pub log: PathBuf,
-    /// The program.
+    /// Path of the executable.
     pub program: PathBuf,
-    /// What it has in its environment besides ours.
+    /// Environment variables in addition to the inherited ones.
     pub environment: Vec<(&'static str, PathBuf)>,
     pub(crate) child: Mutex<Option<Child>>,
 }
@@ -47,7 +46,7 @@ impl Node {
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Start it; returns at once.
+    /// Start the process without waiting for it to be ready.
     pub fn start(&self) -> anyhow::Result<()> {
         let mut child = self.child();
         anyhow::ensure!(child.is_none(), "{} runs already", self.name);
@@ -66,24 +65,24 @@ impl Node {
         Ok(())
     }
 
-    /// Under which address others reach its gRPC service.
+    /// The gRPC address that the node advertises.
     pub fn advertised(&self) -> anyhow::Result<String> {
         let table: toml::Table = toml::from_str(&std::fs::read_to_string(&self.config)?)?;
         let other = table.get("grpc_advertise").and_then(toml::Value::as_str);
         Ok(other.unwrap_or(&self.grpc).to_owned())
     }
 
-    /// Its process id while it runs.
+    /// The process id, if the node is running.
     pub fn pid(&self) -> Option<u32> {
         self.child().as_ref().map(Child::id)
     }
 
-    /// How it ended, when it ended by itself.
+    /// The exit status, if the process exited on its own.
     pub fn exited(&self) -> Option<ExitStatus> {
         self.child().as_mut().and_then(|child| child.try_wait().ok().flatten())
     }
 
-    /// kill -9, and wait until it is gone.
+    /// kill -9 the process and wait for it to exit.
     pub fn kill(&self) {
         if let Some(mut child) = self.child().take() {
             let _ = child.kill();
@@ -98,17 +97,17 @@ impl Node {
         rustix::process::kill_process(pid, signal).with_context(|| format!("signal {}", self.name))
     }
 
-    /// Freeze it (SIGSTOP): connections stay open, nothing answers.
+    /// Freeze the process (SIGSTOP): its connections stay open but do not respond.
     pub fn pause(&self) -> anyhow::Result<()> {
         self.signal(Signal::STOP)
     }
 
-    /// Let it go on.
+    /// Resume a frozen process (SIGCONT).
     pub fn resume(&self) -> anyhow::Result<()> {
         self.signal(Signal::CONT)
     }
 
-    /// Ask it to stop (SIGTERM) and wait; returns how it ended.
+    /// Send SIGTERM, wait for the process to exit, and return its status.
     pub async fn stop(&self) -> anyhow::Result<ExitStatus> {
         self.signal(Signal::TERM)?;
         let what = format!("{} stops after SIGTERM", self.name);
@@ -119,7 +118,7 @@ impl Node {
         Ok(status)
     }
 
-    /// A figure of `/proc/<pid>/status` in KiB, such as `VmHWM`.
+    /// A field of `/proc/<pid>/status` in KiB, such as `VmHWM`.
     pub fn memory_kib(&self, field: &str) -> anyhow::Result<u64> {
         let pid = self.pid().context("the process does not run")?;
         let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -128,7 +127,7 @@ impl Node {
         Ok(number.parse()?)
     }
 
-    /// The last lines of its log.
+    /// The last lines of the node's log.
     pub fn log_tail(&self) -> String {
         let text = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -142,7 +141,7 @@ impl Drop for Node {
     }
 }
 
-/// A program cargo built.
+/// The path of a binary that cargo built.
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
     let dir = match std::env::var_os("COFFER_BIN_DIR") {
         Some(dir) => PathBuf::from(dir),

@@ -1,5 +1,5 @@
-//! Ports that no other test takes: blocks below the kernel's ephemeral range, each guarded by a locked file for as long
-//! as the cluster lives, so that a restarted node finds its port free.
+//! Reserves ports for a test in blocks below the kernel's ephemeral range. A file lock guards each block for the
+//! cluster's lifetime, so that a restarted node finds its port free.
 
 use anyhow::Context;
 use std::fs::File;
@@ -7,12 +7,11 @@ use std::net::TcpListener;
 
 /// Ports per block, as in `tests/servers/hdfs`; a cluster of five frontends, seven backends and three brokers fits.
 const BLOCK: u16 = 36;
-/// First port of the first block.
 const FIRST: u16 = 20_000;
-/// End of the last block; Linux hands out ephemeral ports from 32768 on.
+/// End of the last block; Linux assigns ephemeral ports from 32768 up.
 const END: u16 = 32_000;
 
-/// A block of ports, ours until dropped.
+/// A block of ports, reserved until dropped.
 #[derive(Debug)]
 pub struct PortBlock {
     next: u16,
@@ -21,7 +20,7 @@ pub struct PortBlock {
 }
 
 impl PortBlock {
-    /// Take a block whose ports are all free.
+    /// Reserve a block whose ports are all free.
     pub fn take() -> anyhow::Result<PortBlock> {
         let dir = std::env::temp_dir().join("coffer-test-ports");
         std::fs::create_dir_all(&dir).with_context(|| format!("create {}", dir.display()))?;

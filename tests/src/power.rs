@@ -1,5 +1,4 @@
-//! Disks that lose what was not synced when their power is cut. What that is, and how it is known, is told in
-//! `tests/powercut/powercut.c`.
+//! Simulated disks that lose unsynced data on a power cut. `tests/powercut/powercut.c` describes the model.
 
 use anyhow::{Context, ensure};
 use std::collections::HashMap;
@@ -8,25 +7,25 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
-/// What a disk did before its power was cut, besides what it was asked for.
+/// Which unsynced changes a power cut loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// Nothing.
+    /// All unsynced changes are lost.
     All,
-    /// It wrote the names of all files, as a journal does every few seconds, but not their bytes.
+    /// Unsynced file contents are lost, but all names survive, as after a periodic journal commit.
     Bytes,
 }
 
-/// The folders of a directory, each a disk.
+/// Treats each folder of a directory as a simulated disk.
 #[derive(Debug)]
 pub struct Power {
     disks: PathBuf,
-    /// The library, and the records of the disks.
+    /// Holds the preload library and each disk's record of durable state.
     own: TempDir,
 }
 
 impl Power {
-    /// Every folder that is in `disks` now is a disk from now on, and what it has is durable.
+    /// Make each existing folder in `disks` a simulated disk whose current contents are durable.
     pub fn new(disks: &Path) -> anyhow::Result<Power> {
         let power = Power { disks: disks.to_owned(), own: tempfile::Builder::new().prefix("coffer-power-").tempdir()? };
         let source = crate::crate_dir().join("powercut/powercut.c");
@@ -46,7 +45,7 @@ impl Power {
         self.own.path().join("powercut.so")
     }
 
-    /// What a program needs in its environment to write to these disks.
+    /// The environment variables that a program needs to use these disks.
     pub fn environment(&self) -> Vec<(&'static str, PathBuf)> {
         let records = self.own.path().to_owned();
         vec![("LD_PRELOAD", self.library()), ("POWERCUT_DISKS", self.disks.clone()), ("POWERCUT_RECORDS", records)]
@@ -60,17 +59,17 @@ impl Power {
         Ok(())
     }
 
-    /// A new record; all that is there is durable.
+    /// Start a new record for a disk, with its current contents durable.
     fn begin(&self, disk: &str) -> anyhow::Result<()> {
         fs::create_dir(self.own.path().join(disk))?;
         self.shell(disk, "sync -f .")
     }
 
-    /// Cut the power of disks at one moment. `kill` ends all who use them.
+    /// Cut the power of these disks simultaneously. `kill` must kill every process that uses them.
     pub fn cut(&self, disks: &[&str], loss: Loss, kill: impl FnOnce()) -> anyhow::Result<()> {
         let records = disks.iter().map(|disk| File::open(self.own.path().join(disk)));
         let records: Vec<File> = records.collect::<Result<_, _>>()?;
-        // No sync ends from here on, so nothing is acknowledged for one.
+        // The locks block all further syncs, so that no more writes are acknowledged.
         records.iter().try_for_each(File::lock)?;
         kill();
         drop(records);
@@ -88,7 +87,7 @@ impl Power {
     }
 }
 
-/// Put what a record has under `key` at a place. Files that were put already, under other names, are in `put_before`.
+/// Recreate the record's entry `key` at `place`. `put_before` tracks files already recreated, for hard links.
 fn put(record: &Path, key: &Path, place: &Path, put_before: &mut HashMap<PathBuf, PathBuf>) -> anyhow::Result<()> {
     let kept = record.join(key);
     if let Some(first) = put_before.get(key) {
@@ -100,7 +99,7 @@ fn put(record: &Path, key: &Path, place: &Path, put_before: &mut HashMap<PathBuf
             put(record, &fs::read_link(entry.path())?, &place.join(entry.file_name()), put_before)?;
         }
     } else {
-        // Of what was never synced there is the name alone.
+        // A file that was never synced keeps its name but is empty.
         if kept.exists() {
             fs::rename(&kept, place)?
         } else {

@@ -1,24 +1,24 @@
-//! The S3 server that `tests/run` starts, as its environment variables tell of it.
+//! The S3 server that `tests/run` starts, as described by environment variables.
 
 use coffer_stdx::testing;
 
 /// A running S3 server.
 #[derive(Debug, Clone)]
 pub struct S3 {
-    /// `http://host:port`.
+    /// The server's URL, `http://host:port`.
     pub endpoint: String,
-    /// A bucket for everything.
+    /// A general-purpose bucket.
     pub bucket: String,
-    /// A bucket that takes 1 MiB in all.
+    /// A bucket with a quota of 1 MiB.
     pub full_bucket: String,
-    /// The access key of who may use them.
+    /// The access key for the buckets.
     pub key: String,
-    /// Its secret.
+    /// The secret key.
     pub secret: String,
 }
 
 impl S3 {
-    /// The server for the test of this name; without one it is reported as skipped.
+    /// The server, or `None` after reporting the named test as skipped.
     pub fn of(test: &str) -> Option<S3> {
         let endpoint = testing::server("COFFER_TEST_S3", test)?;
         let variable = |name: &str| std::env::var(format!("COFFER_TEST_S3_{name}")).unwrap_or_default();
@@ -26,7 +26,7 @@ impl S3 {
         Some(S3 { endpoint, bucket, full_bucket, key: variable("KEY"), secret: variable("SECRET") })
     }
 
-    /// The statement that makes repository `r` there; `access` is `S3` or `BROKER b`, `place` a bucket with a prefix.
+    /// CREATE REPOSITORY for `r` on this server. `access` is `S3` or `BROKER b`; `place` is `bucket/prefix`.
     pub fn create_repository(&self, access: &str, place: &str) -> String {
         format!(
             "CREATE REPOSITORY r WITH {access} ON LOCATION \"s3://{place}\" PROPERTIES (\

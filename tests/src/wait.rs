@@ -1,4 +1,4 @@
-//! Waiting with a deadline and a reason.
+//! Polls a condition until a deadline, with a descriptive error on timeout.
 
 use std::time::{Duration, Instant};
 
@@ -7,8 +7,7 @@ pub(crate) async fn pause(started: Instant) {
     tokio::time::sleep((started.elapsed() / 10).clamp(Duration::from_millis(30), Duration::from_millis(300))).await;
 }
 
-/// Look again and again until `look` gives a value. After `limit`, an error that says what was awaited and what the
-/// last look saw.
+/// Call `look` until it succeeds. After `limit`, fail with `what` and the last error.
 pub async fn eventually<T, F, Fut>(what: &str, limit: Duration, mut look: F) -> anyhow::Result<T>
 where
     F: FnMut() -> Fut,

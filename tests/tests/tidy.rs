@@ -1,18 +1,16 @@
-//! The rules of the tree that a compiler does not know: arrows between crates and modules, headers, sizes, licences,
-//! documents that name what exists. Fast, without network, and over the sources themselves.
+//! Repository rules that the compiler does not check: dependencies between crates and modules, file headers, sizes,
+//! licences, and references in documents. These tests are fast, offline, and read only the sources.
 
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// Lines of a file without its tests.
+/// Maximum lines of a file, excluding its tests.
 const FILE_LINES: usize = 600;
-/// Lines of a `main.rs`.
 const MAIN_LINES: usize = 80;
-/// Lines of the test harness in all.
 const HARNESS_LINES: usize = 1_350;
 
-/// Which crates of ours each crate may use. ARCHITECTURE.md tells why.
+/// The workspace crates that each crate may depend on. ARCHITECTURE.md gives the reasons.
 const ARROWS: &[(&str, &[&str])] = &[
     ("stdx", &[]),
     ("mysql", &[]),
@@ -161,7 +159,7 @@ fn crates_use_only_what_the_architecture_allows() {
 fn testing_one_crate_selects_the_features_of_the_workspace() {
     let workspace = compiled("--workspace");
     let mut selections: Vec<String> = ARROWS.iter().map(|(name, _)| format!("-p coffer-{name}")).collect();
-    // What `tests/run` builds the programs with.
+    // The selection with which `tests/run` builds the programs.
     selections.push("--workspace --edges no-dev".to_owned());
     let mut faults = Vec::new();
     for selection in selections {

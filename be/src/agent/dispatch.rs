@@ -1,4 +1,4 @@
-//! Which function does which task, and which limit it runs under: one exhaustive match each.
+//! Maps each task type to its handler and its concurrency limit, with one exhaustive match each.
 
 use crate::config::Config;
 use crate::limits::DISK_ANSWER_WITHIN;
@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
-/// First parts of the ids of tasks that work for a job, other than its release.
+/// The id prefixes of a job's tasks, except its release task.
 pub(super) const JOB_KINDS: [&str; 6] = ["snapshot", "upload", "unlink", "prepare", "download", "activate"];
 
-/// Tasks of one lane share a limit.
+/// A class of tasks that share a concurrency limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
     /// Short work on tablets: publish, discard, drop, activate, release, emptying the trash.
@@ -28,11 +28,11 @@ pub enum Lane {
     Uploads,
     /// Downloads and verifications.
     Downloads,
-    /// Copies of other replicas.
+    /// Replica copies from other backends.
     Clones,
 }
 
-/// The limits of all lanes.
+/// The concurrency limits of all lanes.
 #[derive(Debug)]
 pub struct Lanes {
     tablets: Arc<Semaphore>,
@@ -43,7 +43,7 @@ pub struct Lanes {
 }
 
 impl Lanes {
-    /// As configured.
+    /// Creates the limits from the configured worker counts.
     pub fn new(config: &Config) -> Lanes {
         let lane = |workers| Arc::new(Semaphore::new(workers));
         Lanes {
@@ -55,7 +55,7 @@ impl Lanes {
         }
     }
 
-    /// The limit of a lane.
+    /// The semaphore that limits a lane.
     pub fn of(&self, lane: Lane) -> Arc<Semaphore> {
         match lane {
             Lane::Tablets => self.tablets.clone(),
@@ -84,12 +84,12 @@ pub fn lane(work: &Work) -> Lane {
     }
 }
 
-/// Which running tasks end before a task begins, as beginnings of their ids ("<kind>/<job>/"). A new leader does not know
-/// all that an earlier one started: a release must not leave anything behind it that still writes for the job, and two
-/// makers of the same snapshots would meet in one directory.
+/// Id prefixes ("<kind>/<job>/") of the running tasks that must be cancelled before `work` starts. A new leader does
+/// not know every task that its predecessor started. A release must leave no task writing for the job, and two snapshot
+/// tasks would collide in one directory.
 pub fn ends_first(work: &Work) -> Vec<String> {
     match work {
-        // Nor must a removal of the replica that was too many end after the copy of it that is wanted.
+        // A pending removal of a surplus replica must not finish after the new copy is made.
         Work::Clone(work) => ["clone", "surplus"].map(|kind| format!("{kind}/{}/", work.tablet_id)).into(),
         Work::Release(work) => JOB_KINDS.iter().map(|kind| format!("{kind}/{}/", work.job_id)).collect(),
         Work::MakeSnapshot(work) => vec![format!("snapshot/{}/", work.job_id)],
@@ -107,7 +107,8 @@ pub fn ends_first(work: &Work) -> Vec<String> {
     }
 }
 
-/// Do a task. One that a failing disk has spoilt may be tried again, without that disk: an error of it is none of the task.
+/// Runs a task. If it fails while a disk has failed, the error becomes transient, so that it is retried without that
+/// disk.
 pub async fn run(ctx: &TaskContext, work: Work) -> Result<Output> {
     let disks: Vec<Arc<Disk>> = ctx.store.usable_disks().cloned().collect();
     let error = match act(ctx, work).await {
@@ -119,8 +120,8 @@ pub async fn run(ctx: &TaskContext, work: Work) -> Result<Output> {
     Err(fault.map_or(error, |fault| Error::unavailable(format!("a data directory failed meanwhile: {fault}"))))
 }
 
-/// What is wrong with one of these disks, after a look at all. One look at a time, and one for all tasks that failed before
-/// it: so neither a disk that hangs nor a repository that is away keeps more than one thread busy with it.
+/// Probes the disks and returns the fault of any in `disks`. Only one probe runs at a time, and it serves all tasks
+/// that failed before it, so a hung disk or a repository outage ties up at most one thread.
 async fn fault_of(disks: &[Arc<Disk>], store: &Arc<TabletStore>, within: Duration) -> Option<String> {
     let failed = Instant::now();
     let look = async {
@@ -135,7 +136,7 @@ async fn fault_of(disks: &[Arc<Disk>], store: &Arc<TabletStore>, within: Duratio
         };
         tokio::task::spawn_blocking(look).await
     };
-    // Whether it could look or not, what is known by now counts.
+    // Even if the probe timed out, use the faults known so far.
     let _ = tokio::time::timeout(within, look).await;
     disks.iter().find_map(|disk| disk.fault())
 }
@@ -189,7 +190,7 @@ mod tests {
         let (root, aside) = (dir.path().join("a"), dir.path().join("aside"));
         let store = context(std::slice::from_ref(&root)).store;
         std::fs::rename(&root, &aside).unwrap();
-        // As a look that does not come back.
+        // Simulate a disk probe that hangs.
         let hangs = store.looking.lock().await;
         assert_eq!(fault_of(store.disks(), &store, Duration::from_millis(1)).await, None);
         drop(hangs);

@@ -1,13 +1,14 @@
-//! The leader's end in this backend: one control stream, tasks down, results, heartbeats and reports up.
+//! The backend's side of the control stream: it receives tasks from the leader and sends results, heartbeats and
+//! reports.
 //!
-//! - [`service`]: takes streams; checks cluster and term; one stream at a time, the newest;
-//! - [`session`]: moves messages both ways until the stream breaks;
-//! - [`queue`]: accepts, deduplicates, runs and cancels tasks, and keeps results until a stream took them;
-//! - [`dispatch`]: which function does which task, and how many of a kind run at a time;
+//! - [`service`]: accepts streams, checks cluster and term, and keeps only the newest stream;
+//! - [`session`]: exchanges messages until the stream breaks;
+//! - [`queue`]: accepts, deduplicates, runs and cancels tasks, and keeps results until they are sent;
+//! - [`dispatch`]: maps tasks to handlers and concurrency limits;
 //! - [`report`]: heartbeats and tablet reports;
-//! - `recovery`: what the leader checks and reconciles before it opens a stream.
+//! - `recovery`: the checks and reconciliation that the leader runs before it opens a stream.
 //!
-//! Nothing of it is durable: after a restart the leader sends again what it has no result of, and tasks are idempotent.
+//! Nothing here is persisted. After a restart the leader resends tasks without a result, and tasks are idempotent.
 
 pub mod dispatch;
 pub mod queue;

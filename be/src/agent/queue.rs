@@ -1,11 +1,11 @@
-//! Tasks from acceptance to delivered result.
+//! Tracks tasks from acceptance until their result is delivered.
 //!
-//! The same id twice is one task: while it runs the second message is ignored, and a result that is still here is given
-//! again. Results are kept until a stream took them; after that only full successes, a bounded number, so that a task
-//! that failed runs again when the leader asks again.
+//! Tasks are deduplicated by id: a duplicate of a running task is ignored, and a retained result is sent again. All
+//! results are kept until they are sent. After that only a bounded number of full successes is kept, so a failed task
+//! runs again when the leader resends it.
 //!
-//! Some tasks end others first ([`dispatch::ends_first`]): those accepted before them are cancelled at once and awaited
-//! before the new one takes its place, so tasks only ever wait for earlier ones.
+//! Some tasks supersede others ([`dispatch::superseded_prefixes`]). Matching earlier tasks are cancelled at once and
+//! awaited before the new one starts, so tasks only ever wait for earlier ones.
 
 use crate::agent::dispatch::{self, Lanes};
 use crate::cluster::Cluster;
@@ -35,27 +35,27 @@ pub struct TaskQueue {
     finished: Notify,
 }
 
-/// What tasks need from outside.
+/// The dependencies of tasks.
 #[derive(Debug)]
 pub struct Deps {
-    /// Tablets.
+    /// The tablet store.
     pub store: Arc<TabletStore>,
-    /// Leader and peers.
+    /// The known leader and peers.
     pub cluster: Arc<Cluster>,
-    /// Configuration.
+    /// The backend's configuration.
     pub config: Arc<Config>,
-    /// Counters.
+    /// The backend's metrics.
     pub metrics: Arc<Metrics>,
-    /// Stops everything.
+    /// The shutdown signal, which stops all tasks.
     pub shutdown: Shutdown,
 }
 
 #[derive(Debug, Default)]
 struct State {
     running: HashMap<String, Running>,
-    /// Finished, not taken by a stream yet.
+    /// Results not yet sent to the leader.
     results: VecDeque<v1::TaskResult>,
-    /// Full successes that a stream took, oldest first.
+    /// Fully successful results that were already sent, oldest first.
     delivered: VecDeque<v1::TaskResult>,
 }
 
@@ -64,16 +64,15 @@ struct Running {
     cancel: CancellationToken,
     progress: ProgressSink,
     told: v1::Progress,
-    /// Raised when it ended.
+    /// Cancelled when the task has ended.
     ended: CancellationToken,
 }
 
-/// A task that has its place in the queue.
 #[derive(Debug)]
 struct Entered {
-    /// Raises `ended`, also after a panic.
+    /// Signals the task's end on drop, even after a panic.
     ended: DropGuard,
-    /// The ends of tasks that must be over before.
+    /// The end signals of the tasks that must finish first.
     after: Vec<CancellationToken>,
 }
 
@@ -84,7 +83,7 @@ impl TaskQueue {
         Arc::new(TaskQueue { deps, lanes, state: Mutex::default(), finished: Notify::new() })
     }
 
-    /// Take a task of the leader: start it, or remember that its result is wanted again.
+    /// Accepts a task from the leader: starts it, or queues its retained result to be sent again.
     pub fn accept(self: &Arc<Self>, task: v1::Task) {
         let id = task.id;
         let refused = self.deps.cluster.check_term(task.term).err();
@@ -117,7 +116,7 @@ impl TaskQueue {
         }
     }
 
-    /// Give the task its place, if it is new and there is one.
+    /// Admits the task, unless it is a duplicate or the queue is full.
     fn enter(&self, id: &str, context: &TaskContext, work: &Work) -> Option<Entered> {
         let mut state = sync::lock(&self.state);
         if state.running.contains_key(id) || state.results.iter().any(|result| result.id == id) {
@@ -166,9 +165,9 @@ impl TaskQueue {
             lane.acquire_owned().await
         };
         let outcome = match cancel.run_until_cancelled(turn).await {
-            // The lanes are never closed.
+            // The lane semaphores are never closed.
             Some(Ok(_place)) => {
-                // Of a level that no filter of levels leaves out: it is a part of each line about the task.
+                // Use the error level, so that no level filter removes the span from the task's log lines.
                 let span = tracing::error_span!("task", job, task = context.id);
                 dispatch::run(&context, work).instrument(span).await
             }
@@ -188,7 +187,7 @@ impl TaskQueue {
         let mut state = sync::lock(&self.state);
         state.running.remove(&result.id);
         if state.results.len() >= TASKS {
-            // Nobody took results for very long; the leader will ask again for what it still wants.
+            // Results have gone unsent for too long. Drop the oldest; the leader resends any task that it still needs.
             state.results.pop_front();
         }
         state.results.push_back(result);
@@ -203,7 +202,6 @@ impl TaskQueue {
         }
     }
 
-    /// Cancels every task and waits until all have ended.
     pub(super) async fn cancel_all(&self) {
         let cancel = |running: &Running| {
             running.cancel.cancel();
@@ -220,18 +218,18 @@ impl TaskQueue {
         sync::lock(&self.state).running.len()
     }
 
-    /// The oldest result that no stream took, left in place.
+    /// The oldest unsent result, without removing it.
     pub fn peek_result(&self) -> Option<v1::TaskResult> {
         sync::lock(&self.state).results.front().cloned()
     }
 
-    /// A stream took this result.
+    /// Marks a result as sent to the leader.
     pub fn delivered(&self, id: &str) {
         let mut state = sync::lock(&self.state);
         let Some(at) = state.results.iter().position(|result| result.id == id) else { return };
         let mut result = state.results.remove(at).filter(is_full_success);
         if let Some(Output::Tablets(done)) = result.as_mut().and_then(|result| result.output.as_mut()) {
-            // They were told, and are out of date when the result is asked for again.
+            // The stats were sent, and would be stale if the result were sent again.
             done.stats = Vec::new();
         }
         state.delivered.extend(result);
@@ -240,7 +238,7 @@ impl TaskQueue {
         }
     }
 
-    /// Wait until a task ended.
+    /// Waits until a task has ended.
     pub async fn wait_for_result(&self) {
         self.finished.notified().await;
     }
@@ -369,7 +367,7 @@ mod tests {
     async fn a_release_waits_for_the_end_of_what_works_for_its_job() {
         let dir = tempfile::tempdir().unwrap();
         let queue = queue(dir.path());
-        // All places of the lane are taken, so the snapshots wait and only a cancel ends them.
+        // Hold all of the lane's permits, so that the snapshot tasks wait and only a cancel can end them.
         let lane = queue.lanes.of(dispatch::Lane::Snapshots);
         let _taken = lane.clone().acquire_many_owned(lane.available_permits() as u32).await.unwrap();
         let snapshot = |job_id| Some(Work::MakeSnapshot(v1::MakeSnapshot { job_id, tablets: Vec::new() }));

@@ -1,4 +1,4 @@
-//! What the leader is told without asking: who we are, how the disks are, which tablets we hold.
+//! Reports to the leader: registration, heartbeats with disk state, and tablet lists.
 
 use crate::limits::REPORT_TABLETS;
 use crate::tablet::{Disk, TabletMeta, TabletStore};
@@ -9,10 +9,10 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Facts that do not change while the process lives.
+/// Facts that are constant for the life of the process.
 #[derive(Debug, Clone)]
 pub struct Process {
-    /// When it started.
+    /// The process start time, in milliseconds since the Unix epoch.
     pub start_time_ms: u64,
     /// Port of the HTTP service.
     pub http_port: u16,
@@ -31,7 +31,7 @@ pub fn registered(process: &Process, store: &TabletStore) -> Result<v1::Register
     })
 }
 
-/// The machine's memory; 0 when the kernel does not tell.
+/// The machine's total memory in bytes; 0 if unknown.
 fn memory_bytes() -> u64 {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
@@ -39,7 +39,7 @@ fn memory_bytes() -> u64 {
     kilobytes.unwrap_or(0) * 1_024
 }
 
-/// One heartbeat. Blocking: asks the disks.
+/// Builds a heartbeat. Blocking: queries the disks.
 pub fn heartbeat(store: &TabletStore, running_tasks: usize) -> v1::BackendHeartbeat {
     let disk = |disk: &std::sync::Arc<Disk>| {
         let (total_bytes, available_bytes) = disk.space();
@@ -81,7 +81,8 @@ pub fn tablets(store: &TabletStore) -> Vec<v1::TabletReport> {
     in_parts(stats)
 }
 
-/// The bytes of one disk's tablets. Files that a restore has linked count once; their hashes stand in for their inodes.
+/// The data size of one disk's tablets. Files hard-linked by a restore count once, identified by hash rather than
+/// inode.
 fn data_bytes(metas: &[Arc<TabletMeta>]) -> u64 {
     let linking = metas.iter().filter(|meta| meta.provenance.as_ref().is_some_and(|provenance| provenance.reused > 0));
     let linked: HashMap<&str, u64> =

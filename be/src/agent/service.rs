@@ -1,5 +1,5 @@
-//! Takes control streams. The first message must be a Hello of our cluster and of a term that is not over; the newest
-//! accepted stream replaces the one before, so that two leaders never drive this backend at once.
+//! Accepts control streams. The first message must be a Hello from our cluster with a current term. Each accepted
+//! stream replaces the previous one, so two leaders never drive this backend at once.
 
 use crate::agent::queue::{Deps, TaskQueue};
 use crate::agent::recovery::RecoveryService;
@@ -39,7 +39,7 @@ struct Shared {
 }
 
 impl AgentService {
-    /// The service; tasks run in a queue of its own.
+    /// Creates the service with its own task queue.
     pub fn new(deps: Deps, process: Process) -> AgentService {
         let shared = Shared {
             store: deps.store.clone(),
@@ -81,7 +81,7 @@ impl AgentService {
         tracing::info!(frontend, term, "leading frontend connected");
         let (up, receiver) = mpsc::channel(CONTROL_QUEUE);
         let first = v1::BackendMessage { kind: Some(backend_message::Kind::Registered(registered)) };
-        // The receiver is right here and the queue is empty.
+        // This cannot fail or block: we hold the receiver, and the channel is empty.
         let _ = up.send(Ok(first)).await;
         let replaced = CancellationToken::new();
         std::mem::replace(&mut *sync::lock(&self.shared.current), replaced.clone()).cancel();

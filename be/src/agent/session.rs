@@ -1,4 +1,5 @@
-//! One control stream: messages of the leader to the queue; results, progress, heartbeats and reports to the leader.
+//! One control stream: passes the leader's tasks to the queue, and sends back results, progress, heartbeats and
+//! reports.
 
 use crate::agent::queue::TaskQueue;
 use crate::agent::report;
@@ -16,7 +17,6 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tonic::{Status, Streaming};
 
-/// One stream's state.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) store: Arc<TabletStore>,
@@ -27,7 +27,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Run until the stream breaks; says why it did.
+    /// Runs until the stream breaks, and returns the cause.
     pub(super) async fn run(self, down: Streaming<v1::LeaderMessage>) -> Error {
         let talk = async {
             tokio::select! {
@@ -57,7 +57,7 @@ impl Session {
                     let cluster = self.cluster.clone();
                     let greeted = blocking(move || cluster.greet(&hello)).await;
                     if let Err(error) = greeted {
-                        // The leader learns it as the status that ends the stream.
+                        // Send the error to the leader as the stream's final status.
                         let _ = self.up.send(Err(status::to_status(&error))).await;
                         return Err(error);
                     }
@@ -109,7 +109,7 @@ impl Session {
                 self.send(Kind::Tablets(part)).await?;
             }
             let next = Instant::now() + REPORT_EVERY;
-            // Many changes at once make one report.
+            // Wait briefly, so that a burst of changes produces one report.
             if tokio::time::timeout_at(next, self.store.wait_for_change()).await.is_ok() {
                 tokio::time::sleep(REPORT_AFTER).await;
             }

@@ -1,4 +1,5 @@
-//! Columns that come, go, are renamed and widened: files stay as they are, and reads and merges give what the table says now.
+//! Tests for added, dropped, renamed and widened columns: files stay unchanged, and reads and merges follow the current
+//! schema.
 
 use super::tests::{compaction, merge_once};
 use crate::scan::read::Scan;
@@ -17,7 +18,6 @@ pub(super) fn read(store: &Arc<TabletStore>, version: u64, schema: &Schema, colu
     read_where(store, (version, schema), columns, None)
 }
 
-/// A column is equal to a number.
 fn equals(column: &str, value: i128) -> Option<v1::ScanCondition> {
     let value = v1::ScanValue { kind: Some(scan_value::Kind::Whole(value.to_le_bytes().to_vec().into())) };
     let compare = v1::ScanComparison {
@@ -77,7 +77,7 @@ fn files_of_any_age_are_read_under_the_columns_of_now() {
     let first = schema();
     (2..=9).for_each(|version| load(store, (7, version), &first, &[batch(&[version as i32])]));
 
-    // A column comes: old rows have its value, and a read of nothing else counts them.
+    // Add a column: old rows get its default, and reading only that column still returns them.
     let added = changed(&first, |schema| {
         schema.add_column(Column::new("n", ColumnType::Int), 1, Some("7".to_owned()));
     });
@@ -85,7 +85,7 @@ fn files_of_any_age_are_read_under_the_columns_of_now() {
     assert_eq!(read(store, 9, &added, &["n"]), ["7"; 8]);
     assert_eq!(read(store, 3, &first, &["id", "name"]), ["2,n2", "3,n3"]);
 
-    // The next load has it, and so has what it is merged into.
+    // The next load includes the column, and so does the merged rowset.
     let arrays: Vec<ArrayRef> = vec![
         Arc::new(Int32Array::from(vec![10])),
         Arc::new(Int32Array::from(vec![70])),
@@ -98,7 +98,7 @@ fn files_of_any_age_are_read_under_the_columns_of_now() {
     let merged = files(&tablet, store);
     assert!(merged.contains(&vec!["id".to_owned(), "n".to_owned(), "name".to_owned()]), "{merged:?}");
 
-    // It is widened, another one goes and comes back as a new one, and one gets another name.
+    // Widen the new column, drop and re-add another, and rename one.
     let last = changed(&added, |schema| {
         schema.columns[1].kind = ColumnType::BigInt;
         schema.drop_column(2);
@@ -109,7 +109,7 @@ fn files_of_any_age_are_read_under_the_columns_of_now() {
         std::iter::once("10,70,".to_owned()).chain((2..=9).map(|id| format!("{id},7,"))).collect();
     assert_eq!(read(store, 10, &last, &["id", "m", "name"]), expected);
 
-    // Conditions go by the columns of now, whatever a file has.
+    // Conditions use the current columns, regardless of each file's schema.
     let found = |schema, columns: &[&str], condition| read_where(store, (10, schema), columns, condition);
     assert_eq!(found(&last, &["m", "id"], equals("id", 3)), ["7,3"]);
     assert_eq!(found(&last, &["id"], equals("m", 70)), ["10"], "converted");
@@ -142,7 +142,7 @@ fn a_merge_of_older_rowsets_alone_has_their_columns() {
 const PRICE: ColumnType = ColumnType::Decimal { precision: 6, scale: 2 };
 const WIDE_PRICE: ColumnType = ColumnType::Decimal { precision: 10, scale: 4 };
 
-/// The key `id` and the column `price`.
+/// A schema with the key `id` and the column `price`.
 fn priced(id: ColumnType, price: ColumnType) -> Schema {
     Schema { columns: vec![Column { key: true, ..Column::new("id", id) }, Column::new("price", price)], ..schema() }
 }
@@ -171,7 +171,7 @@ fn a_merge_keeps_the_types_of_its_inputs_and_applies_deletes_in_the_current_ones
     assert_eq!(read(store, 9, &wide, &["id", "price"]), ["3,1.2500"]);
 }
 
-/// A tablet of `table` with one file that was written under `file`.
+/// Creates a tablet with the schema `table` and one file written with the schema `file`.
 fn mismatched(store: &Arc<TabletStore>, table: &Schema, file: &Schema, price: &str) {
     load(store, (7, 2), file, &[row(file, ["1", price])]);
     let tablet = store.tablet(7).unwrap();

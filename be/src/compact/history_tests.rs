@@ -40,7 +40,7 @@ const FAMILIES: [&[(ColumnType, [&str; 3])]; 4] = [
     &[(Float, ["1.7014118346046923e38", "0", "0"]), (Double, ["1.7014118346046923e38", "0", "0"])],
 ];
 
-/// A type and the wider ones of its family.
+/// A type and the wider types of its family, with their test values.
 pub(super) fn family_from(kind: ColumnType) -> &'static [(ColumnType, [&'static str; 3])] {
     let tail = |family: &'static [(ColumnType, _)]| Some(&family[family.iter().position(|(one, _)| *one == kind)?..]);
     FAMILIES.into_iter().find_map(tail).unwrap()
@@ -100,7 +100,7 @@ pub(super) fn first_schema(rng: &mut StdRng, seed: u64) -> Schema {
     Schema { columns, model, past: Past::default() }
 }
 
-/// In memory: every publish syncs the file system.
+/// A data directory on tmpfs if possible, because every publish syncs the file system.
 pub(super) fn data_dir() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }

@@ -1,18 +1,17 @@
-//! Tablets that wait for a merge: one line for small merges and one for large ones, so that neither waits for the other. Pure.
+//! Separate queues for small and large merges, so that neither kind blocks the other. No I/O.
 //!
-//! There is one place more than workers, and large merges never take it: small ones always go on.
+//! There is one more slot than workers, and large merges never use it, so small merges can always run.
 
 use super::policy::Size;
 use std::collections::{HashSet, VecDeque};
 
-/// Both lines.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
     small: Line,
     large: Line,
 }
 
-/// Each tablet is in a line once, waiting or at work.
+/// One merge queue. A tablet appears at most once, waiting or running.
 #[derive(Debug, Default)]
 struct Line {
     waiting: VecDeque<u64>,
@@ -28,7 +27,7 @@ impl Lines {
         }
     }
 
-    /// A tablet needs a merge.
+    /// Queues a tablet for a merge, unless it is already queued or running.
     pub(super) fn add(&mut self, tablet: u64, size: Size) {
         let line = self.of(size);
         if line.known.insert(tablet) {
@@ -46,7 +45,6 @@ impl Lines {
         large.map(|tablet| (tablet, Size::Large)).or_else(small)
     }
 
-    /// A merge ended.
     pub(super) fn ended(&mut self, tablet: u64, size: Size) {
         let line = self.of(size);
         line.known.remove(&tablet);
@@ -75,7 +73,7 @@ mod tests {
         }
         let begun = |lines: &mut Lines| std::iter::from_fn(|| lines.next(1)).collect::<Vec<_>>();
         assert_eq!(begun(&mut lines), [(1, Size::Large), (1, Size::Small)]);
-        // Whichever ends, the next of its line has the place.
+        // When a merge ends, the next one in its queue takes the slot.
         lines.ended(1, Size::Small);
         assert_eq!(begun(&mut lines), [(2, Size::Small)]);
         lines.ended(1, Size::Large);

@@ -1,11 +1,11 @@
-//! One merge: some neighbouring rowsets of a tablet become one.
+//! Merges adjacent rowsets of a tablet into one.
 //!
-//! Steps: merge the rows into a new file beside the others, sync it; then, with publishing held up, note the rowsets as
-//! replaced, replace the meta durably, and let readers see it. A crash before the meta is replaced leaves a file that no
-//! meta names, which the next start removes; after it the merge is done. Nothing is merged twice or lost: the meta names
-//! either the old rowsets or the new one.
+//! The rows are merged into a new file, which is synced. Then, with publishing locked, the inputs are recorded as
+//! replaced, the meta is replaced durably, and readers switch over. A crash before the meta is replaced leaves an
+//! unreferenced file, which the next start removes; after it the merge is complete. The meta names either the old
+//! rowsets or the new one, so no rows are lost or duplicated.
 //!
-//! Readers of the old rowsets hold their files; versions within them can be read until `replaced_keep_s` is over.
+//! Readers pin the files of the old rowsets, and their versions stay readable for `replaced_keep_s`.
 
 use super::policy::{self, Size};
 use super::{Claimed, Compaction, segment};
@@ -26,10 +26,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Longest pause between looks at whether the process stops.
+/// Longest sleep between shutdown checks while a merge is throttled.
 const MAX_PAUSE: Duration = Duration::from_millis(200);
 
-/// Merge once; whether there was something to merge. Blocking.
+/// Runs one merge, and returns whether there was anything to merge. Blocking.
 pub(super) fn once(compaction: &Compaction, id: u64, size: Size) -> Result<bool> {
     chosen_by(compaction, id, |segment, busy| policy::choose(segment, busy, size))
 }
@@ -43,7 +43,7 @@ pub(super) fn chosen_by(
     let Some(tablet) = compaction.store.tablet(id) else { return Ok(false) };
     let (held, pin) = tablet.hold();
     let segments = segment::split(&tablet, held)?;
-    // Chosen one after the other, so that no rowset is in two merges.
+    // Choose under the lock, so that no rowset is in two merges.
     let mut merging = sync::lock(&compaction.merging);
     let mut busy = versions(&merging, id);
     // Another merge may have finished since the tablet was split.
@@ -79,7 +79,7 @@ pub(super) fn versions(merging: &[Claimed], id: u64) -> Vec<(u64, u64)> {
     merging.iter().filter(|(tablet, ..)| *tablet == id).map(|(_, from, to)| (*from, *to)).collect()
 }
 
-/// Versions that nobody else merges meanwhile.
+/// Reserves a version range for one merge, until dropped.
 struct Claim<'a> {
     compaction: &'a Compaction,
     claimed: Claimed,
@@ -91,7 +91,7 @@ impl Drop for Claim<'_> {
     }
 }
 
-/// A file that no meta names yet: removed when dropped before it is kept.
+/// A merge output that no meta references yet. Removed on drop unless `keep` is called.
 struct Unnamed {
     path: PathBuf,
     file: DataFile,
@@ -118,7 +118,7 @@ fn remove(path: &Path) {
     }
 }
 
-/// Write the rows of the inputs as one file, durable; `None` when they have none.
+/// Writes the inputs' rows to one durable file. `None` if they have no rows.
 fn write(
     compaction: &Compaction,
     tablet: &Arc<Tablet>,
@@ -154,7 +154,7 @@ fn write(
     let sync = File::open(&output.path).and_then(|file| file.sync_all());
     sync.context(|| format!("sync {}", output.path.display()))?;
     fsx::sync_dir(&tablet.dir())?;
-    // Dropping it removes the file.
+    // Dropping an empty output removes its file.
     Ok(Some(output).filter(|output| output.file.rows > 0))
 }
 
@@ -163,7 +163,7 @@ fn narrow(batch: &RecordBatch, schema: &Schema) -> Result<RecordBatch> {
     RecordBatch::try_new(schema.arrow(), columns.collect::<Result<_>>()?).map_err(from_arrow)
 }
 
-/// Put the merged rowset in the place of its inputs, unless the tablet is another one by now.
+/// Replaces the inputs with the merged rowset, unless the tablet has been replaced in the meantime.
 fn install(
     compaction: &Compaction,
     tablet: &Arc<Tablet>,
@@ -190,8 +190,8 @@ fn install(
     tablet.begin_replacing(&inputs)?;
     let (path, encoded) = (meta_file(&tablet.dir()), meta.encode()?);
     let written = fsx::write_durably(&path, &encoded);
-    // A full disk must not fill up with what merges leave. But where the new meta could have come in force, though writing it
-    // failed, the file stays: it goes at the next start if no meta names it.
+    // Remove the output on failure, so that failed merges do not fill the disk. But keep it if the new meta may have
+    // been persisted despite the error; the next start removes it if it is unreferenced.
     if written.is_ok() || !TabletMeta::load(&path).is_ok_and(|found| found == *tablet.meta()) {
         output.into_iter().for_each(Unnamed::keep);
     }
@@ -201,11 +201,11 @@ fn install(
     Ok(())
 }
 
-/// Keeps a merge to its rate.
+/// Throttles a merge to the configured rate.
 struct Pace<'a> {
     compaction: &'a Compaction,
     began: Instant,
-    /// How long all of it takes at least.
+    /// The minimum duration of the whole merge.
     whole: Duration,
     rows: u64,
     done: u64,
@@ -215,12 +215,12 @@ impl Pace<'_> {
     fn new<'a>(compaction: &'a Compaction, inputs: &[Rowset], rows: u64) -> Pace<'a> {
         let bytes: u64 = inputs.iter().flat_map(|rowset| &rowset.files).map(|file| file.bytes).sum();
         let rate = compaction.config.compaction_mib_s.get() << 20;
-        // What is read is written again.
+        // Each byte counts twice: it is read and then written.
         let whole = if rate == 0 { 0.0 } else { 2.0 * bytes as f64 / rate as f64 };
         Pace { compaction, began: Instant::now(), whole: Duration::from_secs_f64(whole), rows, done: 0 }
     }
 
-    /// More rows are done: wait until they may be. Cancelled when the process stops.
+    /// Records `rows` more rows and sleeps as the rate requires. Returns `Cancelled` on shutdown.
     fn keep(&mut self, rows: u64) -> Result<()> {
         self.done += rows;
         let due = self.whole.mul_f64((self.done as f64 / self.rows as f64).min(1.0));

@@ -1,12 +1,14 @@
-//! Compaction: many small rowsets become one, in the background.
+//! Background compaction, which merges many small rowsets into one.
 //!
-//! Small rowsets go first and rows are rewritten a few times at most (see [`policy`]). What comes out is what a read of the
-//! same rowsets gives, in the same order (see `tablet::rows`), so replicas that were merged differently have the same rows.
-//! At work at a time: `compaction_workers` merges and a small one, one thread each, `compaction_mib_s` MiB per second of files
-//! read and written by each, [`crate::limits::MERGE_BYTES`] of rows and a row group in memory. A merge of a gibibyte takes a
-//! minute, in which small loads would reach the limit of rowsets if their merges had to wait for it.
+//! Small rowsets are merged first, and rows are rewritten only a few times (see [`policy`]). The output has the same
+//! rows in the same order as a read of the inputs (see `tablet::rows`), so replicas that merged differently still
+//! agree.
 //!
-//! A crash leaves the rowsets as they were and a file that no meta names, or the merged rowset; see [`merge`].
+//! Up to `compaction_workers` merges run at once, plus one small merge. Each uses one thread, up to `compaction_mib_s`
+//! MiB/s of reads and writes, and memory for [`crate::limits::MERGE_BYTES`] of rows and one row group. The extra slot
+//! exists because a 1 GiB merge takes a minute, during which small loads would reach the rowset limit.
+//!
+//! A crash leaves either the old rowsets and an unreferenced file, or the merged rowset; see [`merge`].
 
 mod lines;
 mod merge;
@@ -28,22 +30,22 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-/// What compaction needs from outside.
+/// The background compactor and its dependencies.
 #[derive(Debug, Clone)]
 pub struct Compaction {
-    /// Tablets.
+    /// The tablet store.
     pub store: Arc<TabletStore>,
-    /// Configuration.
+    /// The backend's configuration.
     pub config: Arc<Config>,
-    /// Counters.
+    /// The backend's metrics.
     pub metrics: Arc<Metrics>,
-    /// Ends it.
+    /// The shutdown signal, which stops compaction.
     pub shutdown: Shutdown,
-    /// What is being merged.
+    /// The version ranges that are being merged.
     pub merging: Arc<Mutex<Vec<Claimed>>>,
 }
 
-/// A tablet, and the first and the last version of a merge in it.
+/// The tablet id, first version and last version of a running merge.
 pub type Claimed = (u64, u64, u64);
 
 impl Compaction {
@@ -63,7 +65,7 @@ impl Compaction {
                 Some(ended) = running.join_next() => {
                     let Ok((tablet, size, well)) = ended else { continue };
                     lines.ended(tablet, size);
-                    // There may be more to merge, or versions may have come meanwhile. Failures wait for the next look.
+                    // Check the tablet again, since more may need merging. After a failure, wait for the next scan.
                     if well { vec![tablet] } else { Vec::new() }
                 }
                 grown = self.store.wait_for_growth() => grown.into_iter().collect(),
@@ -88,7 +90,7 @@ impl Compaction {
         [Size::Small, Size::Large].into_iter().filter(wants)
     }
 
-    /// Merge once in a tablet.
+    /// Runs one merge in a tablet. The returned flag says whether it merged anything.
     async fn merge(self, id: u64, size: Size) -> (u64, Size, bool) {
         let done = blocking(move || merge::once(&self, id, size)).await;
         if let Err(error) = &done {
@@ -97,7 +99,7 @@ impl Compaction {
         (id, size, done.unwrap_or(false))
     }
 
-    /// Remove what was replaced long enough ago.
+    /// Deletes replaced rowsets that are older than `replaced_keep_s`.
     async fn forget_replaced(&self) {
         let (store, keep) = (self.store.clone(), Duration::from_secs(self.config.replaced_keep_s.get()));
         let forget = move || -> Result<()> {

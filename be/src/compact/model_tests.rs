@@ -1,4 +1,5 @@
-//! Loads, DELETEs, overwrites, merges and restarts in any order give what a plain model in memory says, at every version that is kept.
+//! Checks random sequences of loads, DELETEs, overwrites, merges and restarts against an in-memory model, at every
+//! retained version.
 
 use super::tests::{compaction, merge_once};
 use crate::scan::read::Scan;
@@ -13,10 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const TABLET: u64 = 7;
-/// Keys go up to this one.
 const KEYS: i32 = 12;
 
-/// Key, number, perhaps text.
+/// A key, a number and an optional text.
 type Row = (i32, i64, Option<String>);
 
 fn schema(model: Model) -> Schema {
@@ -44,7 +44,6 @@ fn schema(model: Model) -> Schema {
     }
 }
 
-/// What happens to a tablet.
 #[derive(Debug, Clone)]
 enum Step {
     Load(Vec<Row>),
@@ -53,7 +52,6 @@ enum Step {
     Replace(i32, Vec<Row>),
     Overwrite(Vec<Row>),
     Merge,
-    /// The process is killed and started again.
     Restart,
     /// Replaced rowsets are removed.
     Forget,
@@ -73,7 +71,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a table with this model holds, in memory.
+/// The in-memory reference model of a table's rows.
 #[derive(Debug, Clone)]
 struct Plain {
     model: Model,
@@ -150,7 +148,7 @@ fn read(store: &Arc<TabletStore>, version: u64) -> Vec<Row> {
     rows
 }
 
-/// How many rows a count without columns gives.
+/// The row count from a scan without columns.
 fn count(store: &Arc<TabletStore>, version: u64) -> usize {
     let tablets = vec![v1::TabletVersion { tablet_id: TABLET, version }];
     let ticket = v1::ScanTicket { table_id: 1, tablets, ..v1::ScanTicket::default() };
@@ -182,7 +180,7 @@ proptest! {
         plain.load(&[(0, 1, None)]);
         let mut version = 2;
         write(&backend.store, &schema, version, &plain.rows, None);
-        // Versions that can still be read, and what they hold.
+        // The expected rows at each version that is still readable.
         let mut kept: BTreeMap<u64, Plain> = BTreeMap::from([(version, plain.clone())]);
         for step in steps {
             match step {

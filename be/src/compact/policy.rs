@@ -1,49 +1,50 @@
-//! Which rowsets of a tablet are merged next. Pure.
+//! Chooses the rowsets of a tablet to merge next. No I/O.
 //!
-//! Rowsets have a size class: below 1 MiB, 4 MiB, 16 MiB and so on; what has 256 MiB is left alone. Of the smallest class
-//! that has [`SAME_CLASS`] members (of the first class [`MIN_ROWSETS`]) with nothing larger between them, these and what
-//! lies between them are merged. So a row is rewritten about once per class, apart from what is below a mebibyte. Sizes that
-//! come in a bad order may leave many rowsets; from [`MANY_ROWSETS`] on, smaller ones are merged along with larger ones.
+//! Rowsets fall into size classes: below 1 MiB, 4 MiB, 16 MiB and so on. Those of 256 MiB or more are left alone. The
+//! policy finds the smallest class with [`SAME_CLASS`] members ([`MIN_ROWSETS`] for the first class) that no larger
+//! rowset separates, and merges them with everything in between. So above 1 MiB a row is rewritten about once per
+//! class. An unlucky order of sizes can leave many rowsets; from [`MANY_ROWSETS`] on, smaller ones are merged together
+//! with larger ones.
 //!
-//! Merges of the smallest class are small ([`Size`]): they take seconds at most, and go on beside larger ones.
+//! Merges in the first class are small ([`Size`]): they take seconds at most and run alongside larger ones.
 //!
-//! Merges stay between the tablet's boundaries. In key models, newer rowsets are also merged into the oldest one once they reach
-//! a quarter of its size, because only that frees the rows they overwrite. At half its size this may cross an older boundary.
+//! Merges do not cross the tablet's boundaries. In key models, newer rowsets are also merged into the oldest one once
+//! they reach a quarter of its size, because only that frees the rows they overwrite. At half its size this merge may
+//! cross an older boundary.
 
 use crate::tablet::{Rowset, TabletMeta};
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// Fewest rowsets of the smallest class that are worth a merge.
+/// Minimum number of rowsets for a merge in the smallest class.
 pub(crate) const MIN_ROWSETS: usize = 8;
-/// Fewest rowsets of another class that are.
+/// Minimum number of same-class rowsets for a merge in any larger class.
 const SAME_CLASS: usize = 4;
-/// So many rowsets, without the too large ones, are too many, however their sizes are mixed.
+/// From this many mergeable rowsets on, merges may mix size classes.
 const MANY_ROWSETS: usize = 50;
-/// Most rowsets of a merge.
 const MAX_ROWSETS: usize = 64;
-/// Most files of a merge: each holds a page of each column in memory.
+/// Maximum files per merge. Each holds one page per column in memory.
 const MAX_FILES: usize = 64;
-/// Most bytes of a merge, and so of a merged file.
+/// Maximum input bytes per merge, which also bounds the merged file.
 const MAX_BYTES: u64 = 1 << 30;
-/// Bytes of the smallest class.
+/// The upper size bound of the smallest class.
 const FIRST_CLASS_BYTES: u64 = 1 << 20;
 /// The class of rowsets that are too large to be merged.
 const TOO_LARGE: u32 = 5;
 
 /// A key model merges into its oldest rowset once that is at most this many times as large as the newer ones together.
 const BASE_MERGE_RATIO: u64 = 4;
-/// The same for a merge across an older boundary. The next backup to that repository then uploads at most three times what changed.
+/// Like `BASE_MERGE_RATIO`, for a merge across an older boundary. The next backup to that repository then uploads at
+/// most three times the changed bytes.
 const CROSSING_RATIO: u64 = 2;
-/// The last boundaries of a tablet, its newest backup and its visible version, are never crossed.
+/// Number of latest boundaries that are never crossed: the newest backup and the visible version.
 const FIRM_BOUNDARIES: usize = 2;
 
-/// How much a merge takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Size {
     /// Rowsets of the smallest class: at most 64 MiB.
     Small,
-    /// Any others.
+    /// Rowsets of any larger class.
     Large,
 }
 
@@ -56,8 +57,8 @@ impl Size {
     }
 }
 
-/// The rowsets to merge, by position; `None`: all is well. Left alone are the versions that are being merged, from the first
-/// to the last of each merge.
+/// The positions of the rowsets to merge, or `None` if no merge is needed. Skips the inclusive version ranges in
+/// `merging`.
 pub(crate) fn choose(meta: &TabletMeta, merging: &[(u64, u64)], size: Size) -> Option<Range<usize>> {
     let busy = |rowset: &Rowset| merging.iter().any(|(from, to)| (*from..=*to).contains(&rowset.from));
     let class = |rowset: &Rowset| if busy(rowset) { TOO_LARGE } else { class_of(rowset) };
@@ -97,7 +98,7 @@ fn between_boundaries(meta: &TabletMeta) -> Vec<Range<usize>> {
     cuts.iter().zip(cuts.iter().skip(1)).map(|(start, end)| *start..*end).collect()
 }
 
-/// The oldest rowset with rows and its successors, if they may overwrite enough of it.
+/// The oldest non-empty rowset and its successors, if the successors are large enough to overwrite much of it.
 fn base_merge(meta: &TabletMeta, segments: &[Range<usize>]) -> Option<Range<usize>> {
     let first = meta
         .rowsets
@@ -119,7 +120,7 @@ fn base_merge(meta: &TabletMeta, segments: &[Range<usize>]) -> Option<Range<usiz
     })
 }
 
-/// What to merge of neighbours of which none is above `class`.
+/// Chooses a merge within `run`, a sequence of adjacent rowsets no larger than `class`.
 fn within(rowsets: &[Rowset], classes: &[u32], (class, many): (u32, bool), run: Range<usize>) -> Option<Range<usize>> {
     let (first, least) = if class == 0 || many {
         (run.start, MIN_ROWSETS)
@@ -134,7 +135,7 @@ fn within(rowsets: &[Rowset], classes: &[u32], (class, many): (u32, bool), run: 
     (first..(run.end + 1).saturating_sub(least)).find_map(|at| fitting(rowsets, at..run.end, least))
 }
 
-/// As many rowsets from the first of `run` on as one merge takes, if these are enough.
+/// The longest prefix of `run` that fits the limits of one merge, if it is long enough to be worth merging.
 fn fitting(rowsets: &[Rowset], run: Range<usize>, least: usize) -> Option<Range<usize>> {
     let (from, mut end, mut files, mut bytes) = (run.start, run.start, 0, 0);
     while end < run.end && end - from < MAX_ROWSETS {
@@ -168,7 +169,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// What is merged next when nothing is at work.
+    /// The next merge when no other is running.
     fn choose(meta: &TabletMeta) -> Option<Range<usize>> {
         [Size::Small, Size::Large].into_iter().find_map(|size| super::choose(meta, &[], size))
     }
@@ -180,7 +181,7 @@ mod tests {
         sizes.iter().fold(empty, |meta, bytes| meta.next(files(*bytes)))
     }
 
-    /// Merge as long as there is something to merge; the rowsets that stay, and bytes written.
+    /// Merges until nothing is left to merge. Returns the resulting meta and the bytes written.
     fn settle(mut meta: TabletMeta) -> (TabletMeta, u64) {
         let mut written = 0;
         while let Some(window) = choose(&meta) {
@@ -204,7 +205,7 @@ mod tests {
         assert_eq!(found, [0, 0, 1, 1, 2, 4, TOO_LARGE]);
     }
 
-    /// As many rowsets as can be without enough neighbours of any class up to this one.
+    /// The longest sequence of sizes up to `class` in which no class has enough neighbours to merge.
     fn mixed(class: u32) -> Vec<u64> {
         if class == 0 {
             return vec![1; MIN_ROWSETS - 1];
@@ -229,7 +230,7 @@ mod tests {
         assert_eq!(choose(&tablet(&[64 * MIB, 1, 64 * MIB, 64 * MIB])), None);
         assert_eq!(choose(&tablet(&[1, 64 * MIB, 1, 64 * MIB, 64 * MIB, 64 * MIB, 1])), Some(1..7));
         assert_eq!(choose(&tablet(&[2 << 30; 100])), None);
-        // Sizes in a bad order: few of a class stand together, until there are too many.
+        // In this order, no class has enough neighbours, so nothing is merged until there are too many rowsets.
         assert_eq!(choose(&tablet(&mixed(1))), None);
         assert!(mixed(2).len() > MANY_ROWSETS && choose(&tablet(&mixed(2))).is_some());
     }

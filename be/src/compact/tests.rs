@@ -1,4 +1,4 @@
-//! Merges of real files: the same rows before and after, for every key model, for readers of any age, and after a crash.
+//! Merges of real files preserve the rows: for every key model, for readers of old versions, and after a crash.
 
 use super::policy::{self, Size};
 use super::{Compaction, merge};
@@ -29,7 +29,7 @@ pub(super) fn compaction(dir: &Path) -> Compaction {
     }
 }
 
-/// One merge, a small one if there is one.
+/// Runs one merge, preferring a small one.
 pub(super) fn merge_once(compaction: &Compaction, tablet: u64) -> Result<bool> {
     Ok(merge::once(compaction, tablet, Size::Small)? || merge::once(compaction, tablet, Size::Large)?)
 }
@@ -38,7 +38,7 @@ fn of(model: Model) -> Schema {
     Schema { model, ..schema() }
 }
 
-/// Loads that overlap in their keys, from version `from` on.
+/// Publishes one load per version in `versions`, with overlapping keys.
 fn loads(store: &Arc<TabletStore>, schema: &Schema, versions: std::ops::RangeInclusive<u64>) {
     for version in versions {
         let ids: Vec<i32> = (0..20).map(|row| (row * 7 + version as i32 * 3) % 50).collect();
@@ -46,7 +46,7 @@ fn loads(store: &Arc<TabletStore>, schema: &Schema, versions: std::ops::RangeInc
     }
 }
 
-/// The rows of a version, and how they lie.
+/// Returns the rows at a version, and the rowset layout that was read.
 fn read(store: &Arc<TabletStore>, version: u64, layout: &str) -> Result<(Vec<String>, String)> {
     let ticket = v1::ScanTicket {
         table_id: 1,
@@ -115,13 +115,13 @@ fn versions_that_were_merged_are_read_until_the_grace_is_over() {
     let files = || std::fs::read_dir(tablet.dir()).unwrap().count();
     assert_eq!(tablet.forget_replaced(Duration::from_secs(3_600)).unwrap(), 0);
     let held = tablet.pinned(7, |_| true).unwrap();
-    // Those of version 7 are held, the others go.
+    // The files of version 7 are pinned; the other replaced ones are deleted.
     assert!(tablet.forget_replaced(Duration::ZERO).unwrap() > 0);
     assert_eq!(read(store, 7, "").unwrap(), before);
     drop(held);
     assert!(tablet.forget_replaced(Duration::ZERO).unwrap() > 0);
     assert_eq!(read(store, 7, "").unwrap_err().kind(), ErrorKind::Conflict);
-    // The meta and what is in force.
+    // Only the meta and the current data files remain.
     assert_eq!(files(), 1 + tablet.meta().files().count());
     assert_eq!(read(store, 12, "").unwrap().0.len(), 11 * 20);
 }
@@ -141,10 +141,10 @@ fn a_scan_goes_on_at_a_replica_that_was_merged_differently() {
     assert_eq!(layout, "2-11,12-12,13-13,14-14");
     let (other, as_there) = read(&replicas[1].store, 14, "").unwrap();
     assert!(other != rows && as_there != layout);
-    // Asked to read as the other one does, both give the same rows in the same order.
+    // Given the other replica's layout, each returns the same rows in the same order.
     assert_eq!(read(&replicas[1].store, 14, &layout).unwrap(), (rows, layout));
     assert_eq!(read(&replicas[0].store, 14, &as_there).unwrap(), (other, as_there.clone()));
-    // Without what was merged that is not possible any more.
+    // Once the replaced rowsets are deleted, the other layout can no longer be read.
     replicas[0].store.tablet(7).unwrap().forget_replaced(Duration::ZERO).unwrap();
     assert_eq!(read(&replicas[0].store, 14, &as_there).unwrap_err().kind(), ErrorKind::Conflict);
 }
@@ -156,7 +156,7 @@ fn what_a_crash_leaves_is_removed_or_in_force() {
     loads(&first.store, &of(Model::Unique), 2..=9);
     let tablet = first.store.tablet(7).unwrap();
     let (rows, old) = (read(&first.store, 9, "").unwrap(), (*tablet.meta()).clone());
-    // A file that no meta names, and rowsets noted as replaced that are still in force.
+    // Simulate a crash: an unreferenced file, and rowsets recorded as replaced that are still current.
     std::fs::write(tablet.dir().join("0.parquet"), b"half").unwrap();
     tablet.begin_replacing(&old.rowsets[..2]).unwrap();
     drop((tablet, first));
@@ -165,7 +165,7 @@ fn what_a_crash_leaves_is_removed_or_in_force() {
     assert!(!tablet.dir().join("0.parquet").exists() && !tablet.has_replaced());
     assert_eq!((read(&second.store, 9, "").unwrap(), (*tablet.meta()).clone()), (rows.clone(), old));
     merge_all(&second);
-    // A list of replaced rowsets that cannot be read costs the grace alone.
+    // An unreadable list of replaced rowsets only loses their grace period.
     std::fs::write(tablet.dir().join("replaced"), b"garbage").unwrap();
     drop((tablet, second));
     let third = compaction(dir.path());
@@ -191,7 +191,7 @@ fn a_merge_that_finds_the_disk_full_at_its_end_leaves_nothing() {
         assert_eq!(files.len(), before.files().count(), "{files:?}");
         assert!(others.iter().all(|name| name == "meta" || name == "replaced"), "{others:?}");
     }
-    // With room again it goes on.
+    // Merging resumes once space is available.
     merge_all(&compaction);
     assert!(tablet.meta().rowsets.len() < before.rowsets.len());
     assert_eq!(sorted(read(&compaction.store, 11, "").unwrap().0), sorted(rows));
@@ -212,7 +212,7 @@ fn a_damaged_file_makes_its_tablet_bad_and_merges_nothing() {
     let files = std::fs::read_dir(tablet.dir()).unwrap().count();
     assert_eq!(files, 2 + tablet.meta().files().count(), "beside its meta only what says that it is bad");
     drop((compaction, tablet));
-    // Also after a restart, until the bytes are those that were written.
+    // The tablet stays bad after a restart, until the original bytes are back.
     let restarted = TabletStore::open(&[dir.path().to_owned()]).unwrap();
     assert_eq!(restarted.bad_tablets().len(), 1);
     let mut bytes = std::fs::read(&path).unwrap();
@@ -241,7 +241,7 @@ async fn many_small_loads_leave_few_rowsets() {
     running.await.unwrap();
 }
 
-/// Rows that no packing makes much smaller.
+/// Rows that barely compress.
 fn noise(seed: u64, rows: usize) -> RecordBatch {
     let mut random = seed;
     let mut next = || {
@@ -259,7 +259,7 @@ async fn a_large_merge_that_takes_long_holds_up_no_small_one() {
     const LARGE: u64 = 4;
     let dir = tempfile::tempdir().unwrap();
     let mut compaction = compaction(dir.path());
-    // Some twenty seconds for the large rowsets.
+    // At this rate the large merge takes about 20 s.
     compaction.config = Arc::new(Config { compaction_mib_s: Live::new(1), ..Config::default() });
     let (store, shutdown, merging) =
         (compaction.store.clone(), compaction.shutdown.clone(), compaction.merging.clone());

@@ -1,4 +1,4 @@
-//! What a load asks of the leader while it routes rows: new partitions and AUTO_INCREMENT ids.
+//! Calls that a load makes to the leader while it routes rows: creating partitions and reserving AUTO_INCREMENT ids.
 
 use crate::cluster::Cluster;
 use crate::limits::FRONTEND_CALL;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// Outlasts an election. Both calls can be repeated: a lost reservation only leaves a gap.
+/// Retries long enough to outlast an election. Both calls are safe to repeat: a lost reservation only leaves a gap.
 const RETRY: Policy = Policy { attempts: 12, first_ms: 200, max_ms: 5_000 };
 /// A load reserves as many ids as it has used so far, up to this many.
 const MAX_RESERVATION: u64 = 1 << 20;
@@ -62,7 +62,7 @@ pub(super) struct Ids {
     /// The largest value that rows supplied, and whether the leader has yet to learn it.
     above: i64,
     unreported: bool,
-    /// Rows with equal ids would be merged. Only then are the spans kept.
+    /// Whether rows with equal ids would be merged. The id spans are tracked only in that case.
     merges: bool,
     pub(super) generated: Option<v1::IdSpan>,
     pub(super) supplied: Option<v1::IdSpan>,
@@ -76,7 +76,7 @@ fn widened(span: Option<v1::IdSpan>, first: i64, last: i64) -> v1::IdSpan {
 }
 
 impl Ids {
-    /// `None` if the table has no such column.
+    /// `None` if the table has no AUTO_INCREMENT column.
     pub(super) fn new(transaction_id: u64, schema: &Schema) -> Option<Ids> {
         let (column, table) = (schema.auto_increment()?, schema.arrow());
         let merges = schema.columns[column].key && schema.model != Model::Duplicate;
@@ -95,7 +95,7 @@ impl Ids {
         })
     }
 
-    /// Rows of [`Schema::for_input`] as rows of the table.
+    /// Converts rows of [`Schema::for_input`] to table rows, generating the missing ids.
     pub(super) async fn assign(&mut self, cluster: &Cluster, batch: RecordBatch) -> Result<RecordBatch> {
         let (_, mut columns, _) = batch.into_parts();
         let values = columns[self.column].as_primitive::<Int64Type>();

@@ -1,4 +1,4 @@
-//! Arrow batches between processes: one IPC stream with one batch per message, of bounded size.
+//! Encodes Arrow batches for transfer between processes: each message is a size-limited IPC stream with one batch.
 
 use crate::limits::BATCH_BYTES;
 use crate::tablet::rowset::from_arrow;
@@ -14,13 +14,13 @@ use coffer_table::Schema;
 use coffer_table::size::value_bytes;
 use coffer_table::text::Misfit;
 
-/// Size of the rows of a batch. It depends on the values alone, not on how buffers are shared or cut, so all replicas
-/// that get the same rows count the same.
+/// Size of a batch's rows. It depends only on the values, not on how buffers are shared or sliced, so all replicas
+/// compute the same size for the same rows.
 pub fn batch_bytes(batch: &RecordBatch) -> usize {
     batch.columns().iter().map(|column| value_bytes(column)).sum()
 }
 
-/// Cut a batch so that each part fits into a message.
+/// Split a batch so that each part fits into a message.
 pub fn cut(batch: RecordBatch) -> Vec<RecordBatch> {
     let (rows, bytes) = (batch.num_rows(), batch_bytes(&batch));
     if bytes <= BATCH_BYTES || rows <= 1 {
@@ -32,7 +32,7 @@ pub fn cut(batch: RecordBatch) -> Vec<RecordBatch> {
     parts
 }
 
-/// One batch as a message.
+/// Encode one batch as a message.
 pub fn encode(batch: &RecordBatch) -> Result<Bytes> {
     let mut bytes = Vec::with_capacity(batch_bytes(batch) + 4_096);
     let mut writer = StreamWriter::try_new(&mut bytes, batch.schema_ref()).map_err(from_arrow)?;
@@ -44,7 +44,7 @@ pub fn encode(batch: &RecordBatch) -> Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// A message without rows.
+/// Encode a message that has a schema but no rows.
 pub fn encode_none(schema: &Schema) -> Result<Bytes> {
     let mut bytes = Vec::new();
     StreamWriter::try_new(&mut bytes, &schema.arrow()).and_then(|mut writer| writer.finish()).map_err(from_arrow)?;
@@ -54,7 +54,7 @@ pub fn encode_none(schema: &Schema) -> Result<Bytes> {
 /// Read the batches of a message; each must have the columns of `schema`, and NULLs only where it allows them.
 pub fn decode(message: &Bytes, schema: &SchemaRef) -> Result<Vec<RecordBatch>> {
     let broken = |error: arrow::error::ArrowError| Error::invalid(format!("a batch of rows cannot be read: {error}"));
-    // Decodes in place and never reserves more than the message has, whatever lengths it claims.
+    // Decodes in place and never allocates more than the message size, whatever lengths the message claims.
     let (mut decoder, mut rest) = (StreamDecoder::new(), Buffer::from(message.clone()));
     let mut batches = Vec::new();
     while let Some(batch) = decoder.decode(&mut rest).map_err(broken)? {
@@ -87,7 +87,7 @@ fn names(schema: &SchemaRef) -> String {
     fields.join(", ")
 }
 
-/// The first text that is longer than its column in each row that has one: (row, column).
+/// Finds the first string in each row that exceeds its column's length. Returns (row, column) pairs.
 pub fn too_long(batch: &RecordBatch, schema: &Schema) -> Vec<(usize, usize)> {
     let mut found = Vec::new();
     for (number, column) in schema.columns.iter().enumerate() {
@@ -105,7 +105,7 @@ pub fn too_long(batch: &RecordBatch, schema: &Schema) -> Vec<(usize, usize)> {
     found
 }
 
-/// Refuse a batch with a text that is longer than its column.
+/// Reject a batch with a string that exceeds its column's length.
 pub fn check_lengths(batch: &RecordBatch, schema: &Schema) -> Result<()> {
     let Some((row, column)) = too_long(batch, schema).into_iter().next() else { return Ok(()) };
     let text = batch.column(column).as_string::<i32>().value(row);

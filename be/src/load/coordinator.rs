@@ -1,8 +1,9 @@
-//! One load over all its backends: route rows to tablets, send every replica its rows, know what is durable where.
+//! Coordinates one load across backends: routes rows to tablets, sends them to each replica and tracks where they are
+//! durable.
 //!
-//! A backend that fails does not fail the load while each tablet with rows keeps a majority of its replicas; the frontend
-//! decides at the end by the lists this returns. One that is much slower than a majority is given up in the same way: a disk
-//! that is about to die must not set the pace of every load.
+//! A backend failure does not fail the load as long as each written tablet keeps a majority of its replicas; the
+//! frontend makes the final decision from the returned replica lists. A backend that is much slower than the majority
+//! is dropped in the same way, so that a failing disk does not slow down every load.
 
 use crate::limits::ROUTE_BUFFER_BYTES;
 use crate::load::LoadDeps;
@@ -24,10 +25,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A backend has this much longer than twice what the majority took to make its rows durable; then it misses the load,
-/// and is repaired.
+/// A backend gets twice the time the majority needed to make its rows durable, plus this grace period. After that it
+/// misses the load and is repaired later.
 const LATE_REPLICA: Duration = Duration::from_secs(2);
-/// While rows are sent, the load waits so long in all for a backend alone, and as long again as it took otherwise.
+/// While sending rows, the total wait for one slow backend is limited to this plus the time the load spent on
+/// everything else.
 const LATE_ROWS: Duration = Duration::from_secs(5);
 
 /// Coordinates one load.
@@ -40,7 +42,7 @@ pub struct Coordinator {
     router: Router,
     /// Whether rows may go only to named partitions.
     restricted: bool,
-    /// The columns as [`Coordinator::push`] takes them.
+    /// The input schema of [`Coordinator::push`].
     input: Arc<Schema>,
     ids: Option<Ids>,
     /// Whether missing partitions are created.
@@ -56,23 +58,23 @@ pub struct Coordinator {
     sent: BTreeMap<u64, u64>,
     held: Held,
     begun: Instant,
-    /// How long the load waited for each backend while a majority had the rows.
+    /// Time spent waiting for each backend after a majority had accepted the rows.
     waited: HashMap<u64, Duration>,
 }
 
 /// What a load wrote.
 #[derive(Debug, Clone, Default)]
 pub struct Written {
-    /// Each tablet with rows, and where they are durable.
+    /// Each tablet that received rows, and the replicas where they are durable.
     pub tablets: Vec<v1::TabletWritten>,
-    /// Rows in all tablets, each once.
+    /// Total rows, not counting replication.
     pub rows: u64,
-    /// Bytes of files, each replica's once.
+    /// Total file bytes, summed over all replicas.
     pub bytes: u64,
 }
 
 impl Coordinator {
-    /// Begin a load as planned by the leading frontend; only into these partitions, if there are any.
+    /// Begin a load from the leader's plan. If `partitions` is not empty, only those partitions are loaded.
     pub fn new(deps: &LoadDeps, plan: v1::LoadPlan, partitions: &[String]) -> Result<Coordinator> {
         let mut coordinator = Coordinator::as_sender(deps, plan, Sender::ONLY)?;
         if !partitions.is_empty() {
@@ -81,8 +83,8 @@ impl Coordinator {
         Ok(coordinator)
     }
 
-    /// Begin one coordinator's part of a load. Backends wait for all senders, so each of several connects to all backends of
-    /// the plan at once, whether or not it will have rows for them.
+    /// Begin one coordinator's part of a load. Backends wait for all senders, so if there are several, each connects to
+    /// every backend of the plan at the start, even if it will have no rows for it.
     pub fn as_sender(deps: &LoadDeps, plan: v1::LoadPlan, sender: Sender) -> Result<Coordinator> {
         let schema: Schema = parse(&plan.schema, "schema")?;
         let layout: Layout = parse(&plan.layout, "layout")?;
@@ -121,7 +123,7 @@ impl Coordinator {
         })
     }
 
-    /// Route later rows only to these partitions; none: to all.
+    /// Route later rows only to these partitions; an empty list allows all.
     pub fn restrict_to(&mut self, partitions: &[String]) -> Result<()> {
         let mut layout = self.layout.clone();
         restrict(&mut layout, partitions)?;
@@ -140,7 +142,8 @@ impl Coordinator {
         self.router.partition_columns()
     }
 
-    /// Take whole rows in table column order. Returns the rows that no partition takes; all others are on their way.
+    /// Accept complete rows in table column order. Returns the indices of rows that match no partition; the rest are
+    /// queued for sending.
     pub async fn push(&mut self, batch: RecordBatch) -> Result<Vec<u32>> {
         let batch = match &mut self.ids {
             Some(ids) => ids.assign(&self.deps.cluster, batch).await?,
@@ -164,7 +167,7 @@ impl Coordinator {
         Ok(routed.unroutable)
     }
 
-    /// Rows that were already routed keep their tablets and replicas.
+    /// Create the missing partitions for `rows`. Rows that were already routed keep their tablets and replicas.
     async fn add_partitions(&mut self, batch: &RecordBatch, rows: &[u32]) -> Result<()> {
         let (transaction, keys) = (self.head.transaction_id, self.router.partition_keys(batch, rows));
         let plan = automatic::add_partitions(&self.deps.cluster, transaction, &keys).await?;
@@ -216,17 +219,16 @@ impl Coordinator {
         check_majority(tablet, replicas.len(), &failed)
     }
 
-    /// Whether a slow backend may be given up. Several senders could each give up a different one and lose the majority.
+    /// Whether a slow backend may be dropped. Several senders could each drop a different one and lose the majority.
     fn may_leave_behind(&self) -> bool {
         self.head.sender == Sender::ONLY
     }
 
-    /// Backends that take no more rows, and why.
     fn failed(&self) -> impl Iterator<Item = (u64, &Error)> {
         self.targets.iter().filter_map(|(backend, target)| Some((*backend, target.failed()?)))
     }
 
-    /// Send rows to their replicas, at the pace of a majority. Returns the backends that did not take them in time.
+    /// Send rows to their replicas at the pace of the majority. Returns the backends that did not accept them in time.
     async fn offer(&mut self, replicas: &[u64], rows: &Arc<Rows>) -> Vec<u64> {
         let may_leave_behind = self.may_leave_behind();
         let targets = self.targets.iter_mut().filter(|(backend, _)| replicas.contains(backend));
@@ -259,7 +261,7 @@ impl Coordinator {
         }
     }
 
-    /// Give up backends that did not take these rows in time, unless a tablet needs them for its majority.
+    /// Drop backends that did not accept these rows in time, unless a tablet needs them for its majority.
     async fn do_without(&mut self, late: Vec<u64>, rows: &Arc<Rows>) {
         let gone = self.failed().map(|(backend, _)| backend).chain(late.iter().copied()).collect();
         let spared = can_spare(&self.replicas, &gone);
@@ -274,12 +276,11 @@ impl Coordinator {
         }
     }
 
-    /// The AUTO_INCREMENT ids so far, if the table has such a column.
     pub(super) fn ids(&self) -> Option<&Ids> {
         self.ids.as_ref()
     }
 
-    /// All rows were given; returns what is durable where.
+    /// Flush the remaining rows and return which replicas of each tablet made them durable.
     pub async fn finish(mut self) -> Result<Written> {
         if let Some(ids) = &mut self.ids {
             ids.finish(&self.deps.cluster).await?;
@@ -287,7 +288,7 @@ impl Coordinator {
         self.send().await?;
         let targets = std::mem::take(&mut self.targets);
         let late = || Error::timeout("it finished the load too long after the quorum");
-        // Until they have answered.
+        // Each backend counts as timed out until it replies.
         let mut failures: HashMap<u64, Error> = targets.keys().map(|backend| (*backend, late())).collect();
         let finishing = targets.into_iter().map(|(backend, target)| async move { (backend, target.finish().await) });
         let mut finishing: FuturesUnordered<_> = finishing.collect();
@@ -317,7 +318,7 @@ impl Coordinator {
         self.collect(&found, &failures).map(|tablets| Written { rows: self.sent.values().sum(), tablets, bytes })
     }
 
-    /// Whether every tablet has its rows on enough backends.
+    /// Whether every tablet has all its rows on a majority of its replicas.
     fn has_majorities(&self, found: &HashMap<(u64, u64), v1::TabletWritten>) -> bool {
         self.sent.iter().all(|(tablet, rows)| {
             let replicas = self.replicas.get(tablet).map(Vec::as_slice).unwrap_or_default();
@@ -356,7 +357,7 @@ impl Coordinator {
     }
 }
 
-/// Leave only these partitions; none: all.
+/// Keep only these partitions in `layout`; an empty list keeps all.
 fn restrict(layout: &mut Layout, partitions: &[String]) -> Result<()> {
     for wanted in partitions {
         if !layout.partitions.iter().any(|found| found.name.eq_ignore_ascii_case(wanted)) {
@@ -369,7 +370,7 @@ fn restrict(layout: &mut Layout, partitions: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// How much longer a load waits for a backend alone, when it began so long ago and waited so long for it already.
+/// Remaining wait for a slow backend, given the load's `elapsed` time and the time already `waited` for that backend.
 fn patience(elapsed: Duration, waited: Duration) -> Duration {
     (LATE_ROWS + elapsed).saturating_sub(2 * waited)
 }
@@ -407,7 +408,7 @@ mod tests {
     use coffer_proto::v1::tablets_server::Tablets;
     use tonic::{Request, Response, Status, Streaming};
 
-    /// Takes the beginning of a load and reads no further.
+    /// A mock backend that accepts the start of a load and then stops reading.
     struct Stuck;
 
     #[tonic::async_trait]
@@ -429,7 +430,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_backend_that_takes_no_more_rows_holds_up_no_load_while_a_majority_does() {
         let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        // The first one sends its rows as they come.
+        // The coordinator has no memory budget, so it sends rows immediately.
         let (own, one, two) = (deps(dirs[0].path(), 1), deps(dirs[1].path(), 64 << 20), deps(dirs[2].path(), 64 << 20));
         let addresses =
             [serve(TabletsService::new(one)).await, serve(TabletsService::new(two)).await, serve(Stuck).await];

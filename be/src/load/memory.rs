@@ -1,11 +1,12 @@
-//! One budget for the rows of all running loads.
+//! A shared memory budget for the rows of all running loads.
 //!
-//! Nobody waits for memory, so nobody can wait forever: whoever holds more than its share (the budget divided by those
-//! who hold something) turns rows into files or sends them on before it takes more. So all together stay below the
-//! budget plus one message each.
+//! Loads never wait for memory, so they cannot deadlock on it. A holder above its share (the budget divided by the
+//! number of holders) writes its rows to files or forwards them before it accepts more. Total use therefore stays below
+//! the budget plus one message per holder.
 //!
-//! Beside the budget is what it takes to write a file: its rows are read back, joined and sorted. So only a few files of
-//! more than [`SMALL_FILE_BYTES`] are written at a time, whatever the number of loads. Who writes one waits for nobody.
+//! Writing a file needs memory outside the budget, because its rows are read back, concatenated and sorted. So only a
+//! few files larger than [`SMALL_FILE_BYTES`] are written at a time, however many loads run. A writer that holds a
+//! permit never waits for another load.
 
 use crate::limits::SMALL_FILE_BYTES;
 use crate::sync;
@@ -13,32 +14,32 @@ use prometheus::IntGauge;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
-/// The budget.
+/// The memory budget shared by all loads.
 #[derive(Debug)]
 pub struct LoadMemory {
     limit: u64,
     holders: AtomicU64,
     gauge: IntGauge,
-    /// Places for files being written that are free.
+    /// Number of free permits for writing large files.
     places: Mutex<usize>,
     freed: Condvar,
 }
 
 impl LoadMemory {
-    /// A budget of `limit` bytes, shown in `gauge`.
+    /// Create a budget of `limit` bytes that reports its usage in `gauge`.
     pub fn new(limit: u64, gauge: IntGauge) -> Arc<LoadMemory> {
-        // More at a time would not be faster.
+        // More concurrent writers than CPUs would not be faster.
         let places = Mutex::new(std::thread::available_parallelism().map_or(1, usize::from));
         Arc::new(LoadMemory { limit, holders: AtomicU64::new(0), gauge, places, freed: Condvar::new() })
     }
 
-    /// A new holder of nothing yet.
+    /// Register a new holder with zero bytes.
     pub fn hold(self: &Arc<Self>) -> Held {
         self.holders.fetch_add(1, Ordering::Relaxed);
         Held { memory: self.clone(), bytes: 0 }
     }
 
-    /// Wait for a place to write a file of so many bytes of rows; small ones need none. Blocking.
+    /// Wait for a permit to write a file with `bytes` of rows; small files need none. Blocking.
     pub fn place(&self, bytes: usize) -> Option<Place<'_>> {
         (bytes > SMALL_FILE_BYTES).then(|| {
             let free = self.freed.wait_while(sync::lock(&self.places), |free| *free == 0);
@@ -47,13 +48,13 @@ impl LoadMemory {
         })
     }
 
-    /// What each holder may hold now.
+    /// The number of bytes that each holder may currently use.
     pub fn share(&self) -> usize {
         (self.limit / self.holders.load(Ordering::Relaxed).max(1)) as usize
     }
 }
 
-/// A file may be written.
+/// A permit to write one large file.
 #[derive(Debug)]
 pub struct Place<'a>(&'a LoadMemory);
 
@@ -64,7 +65,7 @@ impl Drop for Place<'_> {
     }
 }
 
-/// Bytes held by one part of a load.
+/// Memory reserved by one part of a load.
 #[derive(Debug)]
 pub struct Held {
     memory: Arc<LoadMemory>,
@@ -72,13 +73,13 @@ pub struct Held {
 }
 
 impl Held {
-    /// Hold this much from now on.
+    /// Set the number of bytes held.
     pub fn set(&mut self, bytes: usize) {
         self.memory.gauge.add(bytes as i64 - self.bytes as i64);
         self.bytes = bytes;
     }
 
-    /// Whether it is more than the share.
+    /// Whether this holder exceeds its share of the budget.
     pub fn is_over(&self) -> bool {
         self.bytes > self.memory.share()
     }

@@ -1,8 +1,8 @@
-//! Loads: rows from files and statements into tablets.
+//! Loads rows from files and statements into tablets.
 //!
-//! Bottom to top: [`memory`], [`batches`], [`senders`] | [`receiver`] (rows into files here) | [`targets`] (here and elsewhere) |
-//! [`coordinator`] (one load over all its backends) | [`service`] (the same for frontends, over gRPC) | [`stream`] (files
-//! over HTTP) | [`broker`] (files from a store).
+//! Layers, bottom to top: [`memory`], [`batches`], [`senders`] | [`receiver`] (writes local files) | [`targets`] (local
+//! and remote replicas) | [`coordinator`] (one load across its backends) | [`service`] (gRPC access for frontends) |
+//! [`stream`] (files over HTTP) | [`broker`] (files from a store).
 
 mod automatic;
 pub mod batches;
@@ -27,25 +27,25 @@ use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// What loads need from outside.
+/// The dependencies shared by all loads.
 #[derive(Debug, Clone)]
 pub struct LoadDeps {
-    /// Tablets.
+    /// This backend's tablets.
     pub store: Arc<TabletStore>,
-    /// Leader and peers.
+    /// Connections to the leader and to other backends.
     pub cluster: Arc<Cluster>,
-    /// The budget for rows.
+    /// The memory budget for buffered rows.
     pub memory: Arc<LoadMemory>,
-    /// Counters.
+    /// The backend's metrics.
     pub metrics: Arc<Metrics>,
-    /// Places for loads that are coordinated here.
+    /// Permits for loads that this backend coordinates.
     places: Arc<Semaphore>,
     max_loads: usize,
     writers: Arc<senders::Writers>,
 }
 
 impl LoadDeps {
-    /// As configured.
+    /// Create the dependencies with the limits from `config`.
     pub fn new(store: Arc<TabletStore>, cluster: Arc<Cluster>, metrics: Arc<Metrics>, config: &Config) -> LoadDeps {
         LoadDeps {
             store,
@@ -58,7 +58,7 @@ impl LoadDeps {
         }
     }
 
-    /// A place for one more load, or Limit.
+    /// Acquire a permit for one more load; fails with `Limit` if none is free.
     pub fn place(&self) -> Result<OwnedSemaphorePermit> {
         self.places.clone().try_acquire_owned().map_err(|_| {
             Error::limit(format!("{} loads run on this backend already (option max_loads); try again", self.max_loads))

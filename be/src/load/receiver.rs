@@ -1,12 +1,11 @@
-//! Rows of one load on their way into the files of this backend's tablets.
+//! Writes the rows of one load to the files of this backend's tablets.
 //!
-//! Rows wait in memory by tablet. A tablet becomes a file each time its rows reach [`TABLET_BUFFER_BYTES`], and at the end;
-//! where files begin and end depends on the rows alone, so all replicas write the same bytes, and a scan that goes on at
-//! another replica goes on at the same row. A load with more than its share of memory puts rows aside in *runs*, plain
-//! Arrow files that are read back when their tablet becomes a file.
+//! Rows are buffered per tablet. A file is written whenever a tablet's rows reach [`TABLET_BUFFER_BYTES`], and at the
+//! end. File boundaries depend only on the rows, so all replicas write the same bytes and a scan can resume at the same
+//! row on another replica. A load above its memory share spills rows to *runs*: plain Arrow files that are read back
+//! when the tablet's file is written.
 //!
-//! Nothing is durable or visible to others until [`Receiver::finish`] returns; a receiver that is dropped before removes
-//! what it wrote.
+//! Nothing is durable or visible until [`Receiver::finish`] returns; a receiver dropped earlier removes its files.
 
 use crate::limits::TABLET_BUFFER_BYTES;
 use crate::load::LoadDeps;
@@ -31,34 +30,34 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::task::JoinHandle;
 
-/// Takes the rows of one load for this backend.
+/// Receives the rows of one load on this backend.
 #[derive(Debug)]
 pub struct Receiver {
     deps: LoadDeps,
     schema: Arc<Schema>,
     writer: Writer,
     buffers: BTreeMap<u64, Buffer>,
-    /// Rows taken by tablet; there are fewer in files where rows with equal keys become one.
+    /// Rows received per tablet. The files may hold fewer, because rows with equal keys are merged.
     taken: BTreeMap<u64, u64>,
     /// Bytes in memory, in buffers and in the file being written.
     buffered: usize,
     held: Held,
 }
 
-/// The writer, or the file work that has it.
+/// The file writer, or the background task that currently owns it.
 #[derive(Debug)]
 enum Writer {
     Idle(SenderWriter),
-    /// A file of a full tablet is being written while more rows come in.
+    /// A full tablet buffer is being written while more rows arrive.
     Busy {
         task: JoinHandle<Result<SenderWriter>>,
         bytes: usize,
     },
-    /// File work failed, and the load with it.
+    /// A file operation failed, which fails the load.
     Gone,
 }
 
-/// Rows of one tablet that are not in a file yet, in the order they came: first the runs, then the batches.
+/// Rows of one tablet that are not in a data file yet, in arrival order: first the runs, then the batches.
 #[derive(Debug, Default)]
 struct Buffer {
     runs: Vec<PathBuf>,
@@ -72,12 +71,12 @@ struct Buffer {
 type Work = Vec<(u64, Buffer)>;
 
 impl Receiver {
-    /// Begin; Conflict when the transaction has rows here already.
+    /// Begin receiving rows; fails with `Conflict` if the transaction already has rows on this backend.
     pub fn begin(deps: &LoadDeps, transaction: u64, schema: Arc<Schema>) -> Result<Receiver> {
         Receiver::begin_for(deps, transaction, schema, Sender::ONLY)
     }
 
-    /// Begin taking the rows of one of the transaction's senders.
+    /// Begin receiving the rows of one of the transaction's senders.
     pub fn begin_for(deps: &LoadDeps, transaction: u64, schema: Arc<Schema>, sender: Sender) -> Result<Receiver> {
         Ok(Receiver {
             deps: deps.clone(),
@@ -90,7 +89,7 @@ impl Receiver {
         })
     }
 
-    /// Take rows of one tablet, in table column order.
+    /// Accept rows of one tablet, in table column order.
     pub async fn push(&mut self, tablet: u64, batch: RecordBatch) -> Result<()> {
         let bytes = batch_bytes(&batch);
         *self.taken.entry(tablet).or_default() += batch.num_rows() as u64;
@@ -112,7 +111,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// Everything into files, durable. Returns what each tablet got.
+    /// Write all remaining rows to files and make them durable. Returns what was written to each tablet.
     pub async fn finish(mut self) -> Result<Vec<v1::TabletWritten>> {
         let work: Work = std::mem::take(&mut self.buffers).into_iter().collect();
         let memory = self.deps.memory.clone();
@@ -138,7 +137,7 @@ impl Receiver {
         self.held.set(bytes);
     }
 
-    /// Put the rows of the largest tablets, together at least half of all, into runs.
+    /// Spill the largest tablet buffers to runs, freeing at least half of the buffered bytes.
     async fn put_aside(&mut self) -> Result<()> {
         let mut sizes: Vec<(usize, u64)> =
             self.buffers.iter().map(|(tablet, buffer)| (buffer.bytes, *tablet)).collect();
@@ -162,7 +161,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// Write the file of a full tablet, while more rows come in.
+    /// Write a full tablet buffer to a file in the background.
     async fn write_behind(&mut self, tablet: u64, buffer: Buffer) -> Result<()> {
         let (mut writer, schema, bytes) = (self.idle().await?, self.schema.clone(), buffer.bytes);
         let memory = self.deps.memory.clone();
@@ -178,7 +177,7 @@ impl Receiver {
         Ok(())
     }
 
-    /// The writer, once it is idle; the caller puts it back.
+    /// Take the writer once it is idle; the caller must put it back.
     async fn idle(&mut self) -> Result<SenderWriter> {
         match std::mem::replace(&mut self.writer, Writer::Gone) {
             Writer::Idle(writer) => Ok(writer),
@@ -191,7 +190,7 @@ impl Receiver {
         }
     }
 
-    /// Run file work with the writer; when it fails, the writer is gone and the load with it.
+    /// Run blocking file work with the writer. A failure drops the writer and fails the load.
     async fn with_writer<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut SenderWriter, &Schema) -> Result<T> + Send + 'static,
@@ -203,7 +202,6 @@ impl Receiver {
     }
 }
 
-/// Write one run per tablet.
 fn write_runs(writer: &mut SenderWriter, work: Vec<(u64, Vec<RecordBatch>)>) -> Result<Vec<(u64, PathBuf)>> {
     let mut runs = Vec::with_capacity(work.len());
     for (tablet, batches) in work {
@@ -302,7 +300,7 @@ mod tests {
         assert_eq!(load(10_000).await, load(64 << 20).await);
     }
 
-    /// Hashes of the files of a load with so much memory.
+    /// Run a load with a budget of `memory` bytes and return the hashes of its files.
     async fn load(memory: u64) -> Vec<String> {
         let dir = tempfile::tempdir().unwrap();
         let deps = deps(dir.path(), memory);

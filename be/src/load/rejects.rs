@@ -1,5 +1,5 @@
-//! Rows that a load leaves out: how many, and for the first ones why. The lists of the last loads are kept in memory
-//! for `/api/_load_error_log?file=<name>`.
+//! Counts the rows that a load rejects and keeps the reasons for the first few. The lists of recent loads stay in
+//! memory for `/api/_load_error_log?file=<name>`.
 
 use crate::limits::{KEPT_ERROR_LOGS, KEPT_REASONS};
 use crate::sync;
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 /// Bytes of a source line shown in a reason.
 const SHOWN_BYTES: usize = 256;
 
-/// Counts rows left out and keeps the first reasons.
+/// Counts rejected rows and keeps the first reasons.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Rejects {
     count: u64,
@@ -20,7 +20,7 @@ pub struct Rejects {
 }
 
 impl Rejects {
-    /// One more row is left out; `reason` is only made when it is kept.
+    /// Count a rejected row; `reason` is only called if the reason is kept.
     pub fn add(&mut self, reason: impl FnOnce() -> String) {
         self.count += 1;
         if self.reasons.len() < KEPT_REASONS {
@@ -28,14 +28,14 @@ impl Rejects {
         }
     }
 
-    /// Take over what another part of the load counted.
+    /// Add the rejects of another part of the load.
     pub fn merge(&mut self, other: Rejects) {
         self.count += other.count;
         let room = KEPT_REASONS - self.reasons.len();
         self.reasons.extend(other.reasons.into_iter().take(room));
     }
 
-    /// Rows left out.
+    /// Number of rejected rows.
     pub fn count(&self) -> u64 {
         self.count
     }
@@ -57,7 +57,7 @@ impl Rejects {
     }
 }
 
-/// A reason with the line it is about.
+/// Format a reason together with its source line.
 pub fn with_line(reason: &str, line: &[u8]) -> String {
     let shown = String::from_utf8_lossy(&line[..line.len().min(SHOWN_BYTES)]);
     let dots = if line.len() > SHOWN_BYTES { "..." } else { "" };
@@ -74,24 +74,24 @@ pub fn describe_key(batch: &RecordBatch, schema: &Schema, columns: &[usize], row
     format!("({})", columns.iter().map(value).collect::<Vec<_>>().join(", "))
 }
 
-/// Why rows of a load were left out.
+/// The reasons why rows of a load were rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ErrorLog {
     name: String,
-    /// Whose rows they are: database and table.
+    /// The database and table of the load.
     pub table: (String, String),
     /// One reason per line.
     pub text: Arc<str>,
 }
 
-/// The reasons of the last loads, by name.
+/// The error logs of recent loads, by name.
 #[derive(Debug, Clone, Default)]
 pub struct ErrorLogs {
     logs: Arc<Mutex<VecDeque<ErrorLog>>>,
 }
 
 impl ErrorLogs {
-    /// Keep a text and return its name.
+    /// Store an error log and return its name.
     pub fn keep(&self, (database, table): (&str, &str), text: String) -> String {
         let name = format!("error_log_{}", uuid::Uuid::new_v4().simple());
         let mut logs = sync::lock(&self.logs);
@@ -103,7 +103,7 @@ impl ErrorLogs {
         name
     }
 
-    /// The one with this name, while it is kept.
+    /// The error log with this name, unless it has been evicted.
     pub fn get(&self, name: &str) -> Option<ErrorLog> {
         sync::lock(&self.logs).iter().find(|log| log.name == name).cloned()
     }

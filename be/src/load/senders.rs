@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Senders of one transaction.
 const MAX_SENDERS: u32 = 1_024;
-/// All senders connect when the load starts. One that has not by now never will, or did before this backend restarted.
+/// All senders connect when the load starts. One still missing after this timeout never will, or connected before this
+/// backend restarted.
 const CONNECT_WITHIN: Duration = Duration::from_secs(60);
 
 /// One of the coordinators of a transaction.
@@ -42,7 +42,7 @@ impl Sender {
         Ok(Sender { index, count })
     }
 
-    /// Its position.
+    /// The sender's index, from 0.
     pub fn index(self) -> u32 {
         self.index
     }
@@ -53,7 +53,6 @@ impl Sender {
     }
 }
 
-/// The transactions that are being written here.
 #[derive(Debug)]
 pub(super) struct Writers {
     open: Mutex<HashMap<u64, Weak<Shared>>>,
@@ -159,7 +158,6 @@ impl SenderWriter {
         state.writer.as_mut().ok_or_else(|| Error::bug("a load was staged while a sender was writing"))?.dir(tablet)
     }
 
-    /// A file was written to the tablet's directory.
     pub(super) fn add(&mut self, tablet: u64, file: DataFile) {
         self.files.push((tablet, file));
     }
@@ -174,7 +172,7 @@ impl SenderWriter {
         }
         if let Some(writer) = self.hand_in()? {
             let shared = self.shared.clone();
-            // Settled on that thread, so that the other senders learn of it even if this call is dropped.
+            // Set the outcome on the blocking thread, so that other senders see it even if this call is dropped.
             let stage = move || {
                 shared.settle(writer.finish().map(drop));
                 Ok(())
@@ -190,7 +188,7 @@ impl SenderWriter {
         Ok(sums.into_iter().map(|(tablet, (rows, bytes))| (tablet, rows, bytes)).collect())
     }
 
-    /// Record this sender's files. The last sender gets the writer, with the files of all.
+    /// Record this sender's files. The last sender gets the writer, which then holds the files of all senders.
     fn hand_in(&mut self) -> Result<Option<LoadWriter>> {
         let mut state = sync::lock(&self.shared.state);
         self.shared.check(&state)?;

@@ -1,4 +1,4 @@
-//! The `Tablets` service: rows of a load for this backend's tablets, and whole loads that a frontend hands over.
+//! The `Tablets` service: receives rows for this backend's tablets, and coordinates loads sent by a frontend.
 
 use crate::load::LoadDeps;
 use crate::load::batches::{check_lengths, decode};
@@ -24,7 +24,7 @@ pub struct TabletsService {
 }
 
 impl TabletsService {
-    /// The service.
+    /// Create the service.
     pub fn new(deps: LoadDeps) -> TabletsService {
         TabletsService { deps }
     }
@@ -49,8 +49,8 @@ impl TabletsService {
                 None => return Err(gone_on()),
             };
             whole |= rows.last;
-            // A copy of its own: the message is a piece of a larger buffer, which would stay as long as the rows of any tablet
-            // in it wait in memory.
+            // Copy the message: it is a slice of a larger buffer, which would stay allocated as long as any of its rows
+            // are buffered.
             let message = Bytes::copy_from_slice(&rows.batch);
             drop(rows.batch);
             for batch in decode(&message, &arrow)? {

@@ -1,8 +1,8 @@
 //! The backends that a load writes to: this one in process, the others over one `Tablets.Write` stream each.
 //!
-//! A target that fails only fails itself; whether enough are left is the coordinator's business. A target whose handle is
-//! dropped before [`Target::finish`] tells the other end to remove what it got. It does not just break its stream: a server sees
-//! a call that was broken off like one that ended, and backends of early builds would keep those rows as if they were all.
+//! A failure affects only that target; the coordinator decides whether enough are left. A target dropped before
+//! [`Target::finish`] tells its backend to discard the rows. Breaking the stream is not enough: a server cannot tell a
+//! cancelled call from a completed one, and backends of early builds would keep the partial rows as a complete load.
 
 use crate::limits::WRITE_QUEUE;
 use crate::load::LoadDeps;
@@ -24,8 +24,7 @@ use tokio::task::JoinHandle;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 
-/// So long a load that was broken off waits for a slow backend to read that it was. The rows that were meant for it take memory
-/// until then.
+/// How long an aborted load, whose queued rows stay in memory, waits for a slow backend to read the abort.
 const FORGET_WITHIN: Duration = Duration::from_secs(60);
 
 /// Rows of one tablet for one or more targets; encoded once, when the first remote target needs it.
@@ -37,7 +36,7 @@ pub struct Rows {
 }
 
 impl Rows {
-    /// Rows that fit into one message.
+    /// Wrap a batch, which must fit into one message.
     pub fn new(tablet: u64, batch: RecordBatch) -> Arc<Rows> {
         Arc::new(Rows { tablet, batch, encoded: OnceLock::new() })
     }
@@ -51,38 +50,38 @@ impl Rows {
     }
 }
 
-/// What every target of a load needs to know.
+/// The parameters of a load that all its targets share.
 #[derive(Debug)]
 pub struct LoadHead {
-    /// The transaction.
+    /// The transaction id.
     pub transaction_id: u64,
-    /// The table.
+    /// The table id.
     pub table_id: u64,
-    /// Its columns.
+    /// The table's schema.
     pub schema: Arc<Schema>,
-    /// The same as JSON.
+    /// The schema, serialized as JSON.
     pub schema_json: String,
     /// Which of the transaction's coordinators this is.
     pub sender: Sender,
 }
 
-/// Rows, or the end of the load.
+/// A queue item: rows, or `None` for the end of the load.
 type Next = Option<Arc<Rows>>;
 
 /// One backend of a load.
 #[derive(Debug)]
 pub struct Target {
     backend: u64,
-    /// A queue that ends without it belongs to a load that was broken off.
+    /// The send queue. If it closes without a final `None`, the load was aborted.
     rows: Option<mpsc::Sender<Next>>,
-    /// Nobody waits for this backend any more.
+    /// Cancelled when the coordinator no longer waits for this backend.
     over: CancellationToken,
     task: JoinHandle<Result<Vec<v1::TabletWritten>>>,
     failed: Option<Error>,
 }
 
 impl Target {
-    /// Open a target. Errors show when rows are sent.
+    /// Open a target. Errors are reported when rows are sent.
     pub fn open(deps: &LoadDeps, head: &Arc<LoadHead>, backend: u64, address: Option<String>) -> Target {
         let (sender, receiver) = mpsc::channel(WRITE_QUEUE);
         let (deps, head, over) = (deps.clone(), head.clone(), CancellationToken::new());
@@ -97,7 +96,8 @@ impl Target {
                 Some(address) => {
                     let forgotten = async {
                         ended.cancelled().await;
-                        // One that has all rows needs no telling: it has nothing to take a part for all.
+                        // A backend that has received all rows needs no abort message: it cannot mistake a partial load
+                        // for a complete one.
                         let _ = tokio::time::timeout(FORGET_WITHIN, whole.cancelled()).await;
                     };
                     tokio::select! {
@@ -111,12 +111,12 @@ impl Target {
         Target { backend, rows: Some(sender), over, task, failed: None }
     }
 
-    /// Whether the target takes no more.
+    /// The error, if the target has failed and accepts no more rows.
     pub fn failed(&self) -> Option<&Error> {
         self.failed.as_ref()
     }
 
-    /// Send rows; a target that failed ignores them. When this is dropped before it ends, they were not sent.
+    /// Send rows; a failed target ignores them. If the future is dropped before it completes, the rows were not sent.
     pub async fn send(&mut self, rows: &Arc<Rows>) {
         let Some(sender) = &self.rows else { return };
         if sender.send(Some(rows.clone())).await.is_err() {
@@ -130,20 +130,20 @@ impl Target {
         }
     }
 
-    /// Go on without it; it removes what it got.
+    /// Continue the load without this backend, which discards the rows it received.
     pub fn give_up(&mut self) {
         self.over.cancel();
         self.rows = None;
         self.failed = Some(Error::timeout("it was much slower than the quorum, so the load continued without it"));
     }
 
-    /// No more rows; returns what is durable there.
+    /// End the load on this backend and return what it made durable.
     pub async fn finish(mut self) -> Result<Vec<v1::TabletWritten>> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
         if let Some(rows) = self.rows.take() {
-            // A task that ended says why.
+            // If the send fails, the task has ended and its result holds the error.
             let _ = rows.send(None).await;
         }
         (&mut self.task)
@@ -154,7 +154,7 @@ impl Target {
 
 impl Drop for Target {
     fn drop(&mut self) {
-        // Ended tasks do not mind. The others never see the end of the load.
+        // This has no effect on a finished task. An unfinished one never sees the end of the load, so it aborts.
         self.over.cancel();
     }
 }
@@ -187,7 +187,7 @@ async fn send(
         senders: head.sender.count(),
     };
     let open = v1::WriteMessage { kind: Some(write_message::Kind::Open(open)) };
-    // Without rows: to a backend that is older it means nothing.
+    // The end marker has no rows, so older backends ignore it.
     let end = v1::WriteBatch { tablet_id: 0, batch: encode_none(&head.schema)?, last: true };
     let (failed, mut failure) = mpsc::channel(1);
     let (over, whole) = (over.clone(), whole.clone());
@@ -210,13 +210,13 @@ async fn send(
                 }
                 None => (None, None),
             };
-            // An empty message is refused by backends of any age, and they remove what they got.
+            // Backends of all versions reject an empty message and discard the rows they received.
             Some((v1::WriteMessage { kind: batch.map(write_message::Kind::Batch) }, rows))
         }
     });
     let mut client = TabletsClient::new(deps.cluster.channel(address)?).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let written = client.write(tokio_stream::once(open).chain(batches)).await;
-    // Rows that could not be encoded ended the load there.
+    // An encoding failure aborted the load on the backend; report it as the cause.
     if let Ok(error) = failure.try_recv() {
         return Err(error);
     }
@@ -238,14 +238,14 @@ mod tests {
     #[derive(Debug, PartialEq, Eq)]
     enum Seen {
         Begin,
-        /// Whether the rows were taken.
+        /// The load ended; true if its rows were accepted.
         End(bool),
     }
 
-    /// A backend that tells what comes of each load.
+    /// A mock backend that reports the outcome of each load.
     struct Observed {
         deps: LoadDeps,
-        /// As backends were before they knew of messages that end a load: what came until the end of the call is all.
+        /// Behave like backends that predate the end marker: the end of the call completes the load.
         older: bool,
         seen: mpsc::UnboundedSender<Seen>,
     }
@@ -271,7 +271,7 @@ mod tests {
         }
     }
 
-    /// Tells how a load ended, also when its call is dropped.
+    /// Reports how a load ended, even if its call is dropped.
     struct Ending<'a>(&'a Observed, bool);
 
     impl Drop for Ending<'_> {

@@ -1,4 +1,4 @@
-//! A backend of one directory for tests, and services that loads are sent to.
+//! Test helpers: a backend with one data directory, and servers to send loads to.
 
 use super::LoadDeps;
 use crate::cluster::Cluster;
@@ -11,7 +11,6 @@ use coffer_proto::v1::tablets_server::{Tablets, TabletsServer};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Loads into `dir` with this much memory.
 pub(crate) fn deps(dir: &Path, memory: u64) -> LoadDeps {
     let store = TabletStore::open(&[dir.to_owned()]).unwrap();
     let cluster = Cluster::new(store.clone()).unwrap();
@@ -21,7 +20,7 @@ pub(crate) fn deps(dir: &Path, memory: u64) -> LoadDeps {
     deps
 }
 
-/// Serve on loopback, with small windows; the address.
+/// Serve `tablets` on loopback with small flow control windows. Returns the address.
 pub(crate) async fn serve(tablets: impl Tablets) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -1,8 +1,8 @@
-//! CloneTablet: this backend's replica becomes a copy of another backend's.
+//! The CloneTablet task: replaces this backend's replica with a copy of another backend's.
 //!
-//! Files that the old replica has with the same bytes are linked, the others come over the wire and are checked against
-//! the BLAKE3 in the meta. Nothing of the old replica is touched before the new one is complete (see `tablet::replace`).
-//! A source that fails is followed by the next.
+//! Files that are identical in the old replica are hard-linked; the others are downloaded and checked against the
+//! BLAKE3 hash in the meta. The old replica is untouched until the new one is complete (see `tablet::replace`). If a
+//! source fails, the next one is tried.
 
 use crate::tablet::replace::{Replacement, check_description};
 use crate::tablet::{DataFile, TabletMeta, changed_bytes};
@@ -70,7 +70,6 @@ async fn clone_from(ctx: &TaskContext, work: &v1::CloneTablet, source: &str) -> 
     blocking(move || copy.commit()).await
 }
 
-/// Bring one file.
 async fn fetch(
     ctx: &TaskContext,
     client: &mut ReplicasClient<Channel>,

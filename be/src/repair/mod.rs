@@ -1,7 +1,8 @@
-//! Replicas that are missing, behind or damaged become whole again.
+//! Repairs replicas that are missing, stale or damaged.
 //!
-//! [`service`] hands this backend's tablets to others, [`clone`] takes one from another backend when the leader says so,
-//! [`scrub`] finds damage that no query meets. What happens on disk is in `tablet::replace`.
+//! [`service`] serves this backend's tablets to other backends, [`clone`] copies a tablet from another backend on the
+//! leader's request, and [`scrub`] finds damage in files that no query reads. The on-disk steps are in
+//! `tablet::replace`.
 
 pub mod clone;
 mod restored;

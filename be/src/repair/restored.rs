@@ -18,9 +18,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// Most tablets or files in one request.
+/// Maximum number of tablets or files in one request.
 const MAX_REQUEST_ITEMS: usize = 4_096;
-/// Messages being read from disk at once, over all streams.
+/// Limits concurrent disk reads across all streams.
 static READS: Semaphore = Semaphore::const_new(8);
 
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
@@ -46,7 +46,7 @@ fn find(store: &TabletStore, job: u64, tablet: u64) -> Result<Option<(PathBuf, T
     }
 }
 
-/// The metas of those tablets that are complete here.
+/// Stream the metas of the requested tablets that are complete on this backend.
 pub(super) fn describe(
     store: Arc<TabletStore>,
     request: v1::DescribeRestoredTablets,
@@ -75,9 +75,9 @@ pub(super) async fn read(
     }))
 }
 
-/// Files that are read as one.
+/// A sequence of files read as one byte stream.
 struct Files {
-    /// Paths and lengths.
+    /// Paths and lengths of the files not opened yet.
     waiting: VecDeque<(PathBuf, u64)>,
     open: Option<(PathBuf, Take<File>)>,
 }
@@ -99,7 +99,7 @@ impl Files {
         Ok(Files { waiting, open: None })
     }
 
-    /// Empty at the end.
+    /// Read the next message; it is empty after the last file.
     fn next_message(&mut self) -> Result<Vec<u8>> {
         let mut data = Vec::with_capacity(MESSAGE_BYTES);
         while data.len() < MESSAGE_BYTES {

@@ -1,7 +1,9 @@
-//! Reads all files now and then, slowly, and compares them with the BLAKE3 they were written with: a disk may change bytes
-//! that no query reads for months. A tablet with such a file is bad from then on, is told to the leader with the next
-//! report, and repaired from another replica. Descriptions of tablets are in memory too, so that a damaged one is written
-//! again; nobody else would notice before the next start, which may be that of all backends.
+//! The scrubber: periodically reads all files at a limited rate and checks their BLAKE3 hashes, because a disk may
+//! corrupt bytes that no query reads for months. A tablet with a corrupt file is marked bad, reported to the leader and
+//! repaired from another replica.
+//!
+//! A damaged tablet meta is rewritten from its copy in memory. It would otherwise go unnoticed until the next restart,
+//! possibly of all backends at once.
 
 use crate::config::Config;
 use crate::tablet::TabletStore;
@@ -11,15 +13,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// From the start of the process to the first check, when the time between checks is longer.
+/// Maximum delay between process start and the first scrub.
 const FIRST_AFTER: Duration = Duration::from_secs(3_600);
 
-/// Between looks at the options.
+/// Interval between checks for changed scrub options.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// Check everything, again and again, until the process stops.
+/// Scrub all tablets periodically until shutdown.
 pub async fn run(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdown) {
-    // How often depends on options that may change meanwhile.
+    // Re-read the interval each time, because the option can change at runtime.
     let every = || Duration::from_secs(config.scrub_every_s.get().max(1));
     let (mut last, mut first) = (Instant::now(), true);
     loop {
@@ -41,7 +43,7 @@ pub async fn run(store: Arc<TabletStore>, config: Arc<Config>, shutdown: Shutdow
     }
 }
 
-/// Check every tablet once, as fast as the option says; returns how many turned out bad.
+/// Check every tablet once, at the configured rate. Returns the number of bad tablets found.
 async fn all(store: &Arc<TabletStore>, config: &Config) -> usize {
     let mut bad = 0;
     for tablet in store.tablets() {
@@ -53,7 +55,7 @@ async fn all(store: &Arc<TabletStore>, config: &Config) -> usize {
             let (store, checked, name) = (store.clone(), tablet.clone(), file.clone());
             let outcome = blocking(move || Ok(store.check_file(&checked, &name))).await;
             bad += usize::from(matches!(outcome, Ok(Err(_))));
-            // Sleeping for the time that the bytes may take keeps the disk free for others, however large the files.
+            // Sleep in proportion to the file size, so that the average rate limit holds even for large files.
             let bytes_s = (config.scrub_mib_s.get() << 20).max(1 << 20);
             tokio::time::sleep(Duration::from_secs_f64(file.bytes as f64 / bytes_s as f64)).await;
         }
@@ -93,7 +95,7 @@ mod tests {
         std::fs::write(&path, bytes).unwrap();
         assert_eq!(all(&store, &fast).await, 1);
         assert_eq!((store.count(), store.bad_tablets()[0].0), (1, 7));
-        // A description is written again, and the tablet with it is as good as before.
+        // A damaged meta is rewritten, and the tablet stays healthy.
         let good = std::fs::read(meta_file(&store.tablet(8).unwrap().dir())).unwrap();
         for damage in [&b"nonsense"[..], &TabletMeta::empty(8, 1, 2, schema()).encode().unwrap(), &[]] {
             let path = meta_file(&store.tablet(8).unwrap().dir());
@@ -106,7 +108,7 @@ mod tests {
             assert_eq!(std::fs::read(&path).unwrap(), good);
         }
         assert_eq!(store.count(), 1);
-        // On a full disk it goes over the damaged one. One that can be read is never put at risk.
+        // On a full disk a damaged meta is overwritten in place; a readable one never is.
         let path = meta_file(&store.tablet(8).unwrap().dir());
         let older = TabletMeta::empty(8, 1, 2, schema()).encode().unwrap();
         for (damage, after) in [(&b"nonsense"[..], &good), (&older, &older)] {

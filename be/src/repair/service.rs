@@ -1,7 +1,7 @@
-//! The `Replicas` service: metas and files of healthy tablets, for backends that repair or restore theirs.
+//! The `Replicas` service: serves metas and files of healthy tablets to backends that repair or restore theirs.
 //!
-//! A file is hashed while it is sent, so damage is found at the source too: its replica becomes bad, and the other end is
-//! told and throws away what it got.
+//! A file is hashed while it is sent, so the source detects damage too: it marks its replica bad and returns an error,
+//! and the receiver discards the data.
 
 use super::restored;
 use crate::tablet::{DataFile, Tablet, TabletStore, changed_bytes};
@@ -21,12 +21,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-/// Messages waiting for the wire, per file.
+/// Capacity of each file's send queue, in messages.
 const QUEUE: usize = 2;
-/// Files read for other backends at the same time; others wait.
+/// Maximum concurrent file reads for other backends; further requests wait.
 const READS: usize = 8;
 
-/// The service.
+/// The `Replicas` service.
 #[derive(Debug, Clone)]
 pub struct ReplicasService {
     store: Arc<TabletStore>,
@@ -34,21 +34,21 @@ pub struct ReplicasService {
 }
 
 impl ReplicasService {
-    /// Over these tablets.
+    /// Create the service for the tablets in `store`.
     pub fn new(store: Arc<TabletStore>) -> ReplicasService {
         ReplicasService { store, places: Arc::new(Semaphore::new(READS)) }
     }
 
     fn find_file(&self, wanted: &v1::ReadTabletFile) -> Result<(Arc<Tablet>, DataFile)> {
         let tablet = self.store.find(wanted.tablet_id)?;
-        // A replaced file is still good for a description that was given before.
+        // Files replaced by compaction are still served, because the peer may have fetched the meta earlier.
         let file = tablet.find_file(&wanted.name).ok_or_else(|| {
             Error::not_found(format!("tablet {} has no file {} any more", wanted.tablet_id, wanted.name))
         })?;
         Ok((tablet, file))
     }
 
-    /// Send a file and say how it went; a sender that is gone ends it.
+    /// Stream a file, followed by the error if it fails. Stops when the receiver disconnects.
     async fn send(self, tablet: Arc<Tablet>, file: DataFile, out: mpsc::Sender<Result<v1::FileBytes, Status>>) {
         // The semaphore is never closed.
         let Ok(_place) = self.places.clone().acquire_owned().await else { return };
@@ -59,13 +59,13 @@ impl ReplicasService {
             if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) {
                 self.store.mark_file_bad(&tablet, &name, error.message());
             }
-            // A receiver that is gone needs no answer.
+            // Ignore the send error: the receiver has disconnected.
             let _ = out.send(Err(status::to_status(&error))).await;
         }
     }
 }
 
-/// Read a file in messages until `give` says that nobody wants more; Corrupt when it is not what was written.
+/// Pass a file to `give` in message-sized chunks until it returns false. A hash mismatch is `Corrupt`.
 fn read(tablet: &Tablet, file: &DataFile, give: impl Fn(Bytes) -> bool) -> Result<()> {
     let mut hasher = blake3::Hasher::new();
     let path = tablet.file_path(&file.name);

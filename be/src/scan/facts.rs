@@ -1,5 +1,5 @@
-//! What is known of tablets without reading their rows: how many there are, and the least and greatest values that the ends
-//! of the files tell. Frontends plan with it, and answer count, min and max from it where it is exact.
+//! Tablet statistics that need no row reads: row counts, and minimum and maximum values from the Parquet footers.
+//! Frontends use them for planning, and to answer count, min and max where they are exact.
 
 use crate::tablet::meta::{DataFile, FIRST_VERSION};
 use crate::tablet::rows::counts_are_exact;
@@ -15,7 +15,7 @@ use parquet::file::metadata::{ParquetMetaData, ParquetMetaDataReader};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The facts of a ticket's tablets, in its order. Errors as of a scan.
+/// The statistics of a ticket's tablets, in ticket order. Fails with the same errors as a scan.
 pub(super) fn facts(store: &TabletStore, ticket: &v1::ScanTicket) -> Result<v1::ScanFacts> {
     let mut tablets = Vec::with_capacity(ticket.tablets.len());
     for wanted in &ticket.tablets {
@@ -51,7 +51,7 @@ fn of_tablet(tablet: &Arc<Tablet>, meta: &TabletMeta, columns: &[String]) -> Res
             }
         }
     }
-    // What a merge makes of values need not lie between them.
+    // Merged rows may have values outside the files' min and max, so keep only the key columns' statistics.
     let is_kept =
         |name: &String| rows_exact || meta.schema.index_of(name).is_some_and(|at| meta.schema.columns[at].key);
     let columns = columns.iter().zip(found).map(|(name, extent)| {
@@ -73,20 +73,21 @@ fn of_tablet(tablet: &Arc<Tablet>, meta: &TabletMeta, columns: &[String]) -> Res
     })
 }
 
-/// Statistics are raw numbers, which mean something else in another type: 12500 is 1.25 with four decimal places.
+/// Whether the file stores the column in the table's type. Statistics are unscaled numbers, so the type matters: 12500
+/// means 1.25 at four decimal places.
 fn has_table_type(file: &FileSchema, table: &Schema, name: &str) -> bool {
     let stored = file.fields().iter().find(|field| field.name().eq_ignore_ascii_case(name));
     stored.zip(table.index_of(name)).is_some_and(|(field, at)| *field.data_type() == table.columns[at].kind.arrow())
 }
 
-/// The description at the end of a file. Whether the file is good is not found out here: it would have to be read as a whole.
+/// Read a file's Parquet footer, and whether the file is already verified. Verifying it here would read the whole file.
 fn end_of(tablet: &Tablet, file: &DataFile) -> Result<(ParquetMetaData, bool)> {
     let (opened, verified) = tablet.open_unverified(file)?;
     let end = ParquetMetaDataReader::new().parse_and_finish(&opened).map_err(from_parquet)?;
     Ok((end, verified))
 }
 
-/// Texts are left out: long ones are cut off in the middle there.
+/// Convert a statistic for the reply. Strings are omitted, because footers truncate long ones.
 fn to_wire(value: Value) -> Option<v1::ScanValue> {
     let kind = match value {
         Value::Whole(value) => v1::scan_value::Kind::Whole(value.to_le_bytes().to_vec().into()),

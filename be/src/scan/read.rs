@@ -1,5 +1,5 @@
-//! The rows of tablets at exact versions, only the columns asked for, in an order that another replica can go on with
-//! (see `coffer_rowset::rows`).
+//! Reads the requested columns of tablets at exact versions, in an order that lets another replica resume the scan (see
+//! `coffer_rowset::rows`).
 
 use crate::tablet::meta::FIRST_VERSION;
 use crate::tablet::pinned::Pinned;
@@ -17,35 +17,36 @@ use coffer_table::Schema;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// Rows of a batch without columns: beyond any batch that has some, far below what row counts hold.
+/// Maximum rows in a batch without columns: more than any batch with columns has, and far from overflowing.
 const COUNT_ROWS: u64 = 1 << 30;
 
-/// A scan whose tablets are all here at their versions. It holds no thread between batches.
+/// A scan whose tablets are all available at the requested versions. It holds no thread between batches.
 #[derive(Debug)]
 pub struct Scan {
     tablets: VecDeque<Wanted>,
     schema: SchemaRef,
     open: Option<RowReader>,
-    /// Rows that batches without columns still stand for.
+    /// Rows still to be returned in batches without columns.
     counted: u64,
-    /// Rows until the limit.
+    /// Rows remaining before the scan's limit.
     left: u64,
-    /// Ranges of versions that the one tablet is to be read as.
+    /// The rowset version ranges in which to read the tablet; only for single-tablet scans.
     layout: Option<Vec<(u64, u64)>>,
 }
 
-/// A tablet to read; its files stay meanwhile.
+/// A tablet to read; its files are pinned until the scan is done with it.
 #[derive(Debug)]
 struct Wanted {
     origin: Arc<dyn Origin>,
     meta: TabletMeta,
-    /// By position in its schema.
+    /// The columns to read, by position in the tablet's schema.
     columns: Vec<usize>,
     condition: Option<Arc<Condition>>,
 }
 
 impl Scan {
-    /// Find the tablets. NotFound, Conflict or Corrupt when one is missing, behind or bad: another replica may have it.
+    /// Open a scan. Fails with `NotFound`, `Conflict` or `Corrupt` if a tablet is missing, stale or bad; another
+    /// replica may have it.
     pub fn open(store: &Arc<TabletStore>, ticket: &v1::ScanTicket) -> Result<Scan> {
         let layout = if ticket.layout.is_empty() { None } else { Some(parse_layout(&ticket.layout)?) };
         if layout.is_some() && ticket.tablets.len() != 1 {
@@ -55,7 +56,7 @@ impl Scan {
         let mut tablets = VecDeque::with_capacity(ticket.tablets.len());
         let mut schema = None;
         for wanted in &ticket.tablets {
-            // A tablet that nothing was loaded into is nowhere.
+            // A tablet that was never loaded does not exist on any backend.
             if wanted.version <= FIRST_VERSION && store.tablet(wanted.tablet_id).is_none() {
                 continue;
             }
@@ -111,12 +112,12 @@ impl Scan {
         Ok(Scan { tablets, schema: Arc::new(schema), open: None, counted: 0, left, layout })
     }
 
-    /// The columns of every batch; none when no tablet was ever loaded into.
+    /// The schema of every batch; empty if none of the tablets was ever loaded.
     pub fn schema(&self) -> SchemaRef {
         self.schema.clone()
     }
 
-    /// The next batch, or the end. Blocking.
+    /// The next batch, or `None` at the end. Blocking.
     pub fn next_batch(&mut self) -> Result<Option<RecordBatch>> {
         while self.left > 0 {
             if self.counted > 0 {
@@ -145,7 +146,7 @@ impl Scan {
         Ok(None)
     }
 
-    /// A batch without columns that stands for many rows.
+    /// A batch without columns that carries only a row count.
     fn count(&mut self) -> Result<RecordBatch> {
         let rows = self.counted.min(self.left).min(COUNT_ROWS);
         self.left -= rows;
@@ -155,7 +156,8 @@ impl Scan {
     }
 }
 
-/// Leaves out the rowsets up to a version. After a DELETE the rest would no longer describe everything that changed.
+/// Drop the rowsets up to `version` from `meta`. Fails if there is a later DELETE, because the remaining rowsets would
+/// not describe every change.
 fn keep_after(meta: &mut TabletMeta, version: u64) -> Result<()> {
     if let Some(delete) = meta.deletes.iter().find(|delete| delete.version > version) {
         return Err(Error::conflict(format!(
@@ -175,7 +177,7 @@ fn keep_after(meta: &mut TabletMeta, version: u64) -> Result<()> {
     Ok(())
 }
 
-/// The columns of the table, when ALTER TABLE changed them: a tablet learns of that with its next load.
+/// The table's schema, if ALTER TABLE changed it. A tablet only gets the new schema with its next load.
 fn changed_columns(ticket: &v1::ScanTicket) -> Result<Option<Schema>> {
     if ticket.schema.is_empty() {
         return Ok(None);
@@ -184,7 +186,7 @@ fn changed_columns(ticket: &v1::ScanTicket) -> Result<Option<Schema>> {
     schema.map(Some).map_err(|error| Error::invalid(format!("the columns of table {}: {error}", ticket.table_id)))
 }
 
-/// Where the wanted columns are in the tablet's schema.
+/// The positions of `columns` in the tablet's schema.
 fn positions(meta: &TabletMeta, columns: &[String]) -> Result<Vec<usize>> {
     let position = |name: &String| {
         meta.schema.index_of(name).ok_or_else(|| {
@@ -194,7 +196,7 @@ fn positions(meta: &TabletMeta, columns: &[String]) -> Result<Vec<usize>> {
     columns.iter().map(position).collect()
 }
 
-/// The wanted columns with the types of the tablet's schema; `narrow` halves decimals that fit.
+/// The schema of the requested columns. `narrow` uses 64-bit decimals where the precision allows.
 fn projected(meta: &TabletMeta, columns: &[usize], narrow: bool) -> ArrowSchema {
     let whole = meta.schema.arrow();
     let field = |column: &usize| {
@@ -281,7 +283,7 @@ mod tests {
         assert_eq!((after(2, &[]).len(), after(3, &[]).len()), (1, 0));
     }
 
-    /// `id` compared with a number.
+    /// A condition that compares `id` with a number.
     fn id(operator: ScanOperator, value: i128) -> Option<v1::ScanCondition> {
         let value = v1::ScanValue { kind: Some(scan_value::Kind::Whole(value.to_le_bytes().to_vec().into())) };
         let compare = v1::ScanComparison {
@@ -305,7 +307,7 @@ mod tests {
         assert_eq!(found(&["id"], id(ScanOperator::Greater, 3), 0), Vec::<String>::new());
         let wanted = v1::ScanTicket { condition: id(ScanOperator::Less, 3), ..ticket(&[(7, 3)], &["id"], 0) };
         assert!(Scan::open(&store, &wanted).unwrap().schema().metadata().contains_key(CONDITION));
-        // Where a later DELETE has to be applied, and where rows are merged.
+        // The condition also works when a later DELETE applies, and when rows are merged.
         let less = coffer_table::Condition {
             column: "id".to_owned(),
             comparison: coffer_table::Comparison::Less,
@@ -355,7 +357,7 @@ mod tests {
             builder.end_row();
             load(&store, (7, version), &wide, &[builder.finish().unwrap()]);
         }
-        // One file as it lies, then two that are merged.
+        // First one file read directly, then two files that are merged.
         for version in [2, 3] {
             let narrow = v1::ScanTicket { narrow: true, ..ticket(&[(7, version)], &["a", "b", "c"], 0) };
             assert_eq!(rows(&store, &narrow).unwrap(), vec!["-1.25,123456789.01,5.50"; version as usize - 1]);

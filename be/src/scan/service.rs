@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Batches read at a time.
+/// Number of batches read per blocking call.
 const READ_AHEAD: usize = 4;
 
 /// The Flight service.
@@ -37,7 +37,7 @@ pub struct ScanService {
 }
 
 impl ScanService {
-    /// Scans of these tablets.
+    /// Create the service for the tablets in `store`.
     pub fn new(store: Arc<TabletStore>, metrics: Arc<Metrics>) -> ScanService {
         ScanService { store, metrics, places: Arc::new(Semaphore::new(SCANS)) }
     }
@@ -64,8 +64,8 @@ fn ticket(bytes: bytes::Bytes) -> Result<v1::ScanTicket> {
 type Batches = mpsc::Sender<Result<RecordBatch, FlightError>>;
 
 impl ScanService {
-    /// Read a few batches at a time and hand them on. A slow reader holds neither a thread nor a place, so scans that
-    /// wait for each other at the frontend cannot block one another here.
+    /// Read a few batches at a time and send them. A slow client holds neither a thread nor a permit, so scans that
+    /// wait for each other at the frontend cannot deadlock here.
     async fn pump(self, mut scan: Scan, batches: Batches) {
         loop {
             // The semaphore is never closed.
@@ -102,7 +102,7 @@ impl ScanService {
 
 async fn fail(batches: &Batches, error: &Error) {
     tracing::warn!(%error, "scan failed");
-    // A reader that went away does not want to know.
+    // Ignore the send error: the client has disconnected.
     let _ = batches.send(Err(FlightError::Tonic(Box::new(status::to_status(error))))).await;
 }
 

@@ -1,8 +1,8 @@
-//! Snapshots at rest: bundles of some tablets each, `snapshot/<job>/<first>-<last>-<run>/`, where first and last bound the
-//! ids of the tablets in it. A bundle holds hard links `<tablet>-<file>`, the metas one behind the other (`metas`), and an
-//! index of them (`index`).
+//! The on-disk form of snapshots: bundles of several tablets, in `snapshot/<job>/<first>-<last>-<run>/`, where first
+//! and last bound the tablet ids. A bundle holds hard links `<tablet>-<file>`, the concatenated metas (`metas`) and
+//! their index (`index`).
 //!
-//! A directory and a meta file for each tablet would take longer than all links together.
+//! Creating a directory and a meta file per tablet would take longer than all the links together.
 
 use crate::snapshot::RunId;
 use crate::tablet::meta::{decode, encode};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 const INDEX: &str = "index";
 const METAS: &str = "metas";
 
-/// Which tablets a whole bundle of this name may hold.
+/// The range of tablet ids in a bundle's name; `None` for a temporary or invalid name.
 fn range(name: &str) -> Option<RangeInclusive<u64>> {
     if name.ends_with(TMP_SUFFIX) {
         return None;
@@ -30,7 +30,6 @@ fn range(name: &str) -> Option<RangeInclusive<u64>> {
     Some(first.parse().ok()?..=last.parse().ok()?)
 }
 
-/// How much some snapshots hold.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct Size {
     pub(crate) files: u64,
@@ -52,13 +51,12 @@ struct Entry {
     tablet: u64,
     version: u64,
     size: Size,
-    /// Where its meta begins in `metas`.
+    /// Offset of the tablet's meta in `metas`.
     offset: u64,
     /// Length of the meta.
     length: usize,
 }
 
-/// A bundle being made.
 pub(super) struct Writer {
     bundle: Written,
     index: Vec<Entry>,
@@ -68,12 +66,11 @@ pub(super) struct Writer {
 /// A bundle that still has its temporary name.
 pub(super) struct Written {
     pub(super) tmp: PathBuf,
-    /// The name it is to have.
+    /// The bundle's final path.
     pub(super) path: PathBuf,
 }
 
 impl Writer {
-    /// An empty one for tablets of these ids.
     pub(super) fn new(job_dir: &Path, tablets: &RangeInclusive<u64>, run: &RunId) -> Result<Writer> {
         let path = job_dir.join(format!("{}-{}-{}", tablets.start(), tablets.end(), run.0));
         let tmp = path.with_extension(TMP_SUFFIX);
@@ -81,12 +78,11 @@ impl Writer {
         Ok(Writer { bundle: Written { tmp, path }, index: Vec::new(), metas: Vec::new() })
     }
 
-    /// The tablets in it so far.
     pub(super) fn tablets(&self) -> impl Iterator<Item = (u64, Size)> + use<> {
         self.index.iter().map(|entry| (entry.tablet, entry.size)).collect::<Vec<_>>().into_iter()
     }
 
-    /// Link all files of a tablet, which lie in `from`; an error comes with the file it is about.
+    /// Hard-link all files of a tablet from the directory `from`. An error names the file that caused it, if any.
     pub(super) fn add<'a>(&mut self, from: &Path, meta: &'a TabletMeta) -> Result<(), (Option<&'a DataFile>, Error)> {
         for file in meta.files() {
             let linked = self.bundle.tmp.join(linked_name(meta.tablet_id, &file.name));
@@ -104,7 +100,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Write what tells of the links. Durable when the file system was synced.
+    /// Write the metas and the index. They are durable only after the file system is synced.
     pub(super) fn finish(self) -> Result<Written> {
         for (name, bytes) in [(METAS, self.metas), (INDEX, encode(&self.index)?)] {
             let path = self.bundle.tmp.join(name);
@@ -135,17 +131,14 @@ pub(crate) struct TabletSnapshot {
 }
 
 impl TabletSnapshot {
-    /// Its tablet.
     pub(crate) fn tablet(&self) -> u64 {
         self.entry.tablet
     }
 
-    /// The version that it is of.
     pub(crate) fn version(&self) -> u64 {
         self.entry.version
     }
 
-    /// How much it holds.
     pub(crate) fn size(&self) -> Size {
         self.entry.size
     }
@@ -155,7 +148,7 @@ impl TabletSnapshot {
         self.bundle.join(linked_name(self.entry.tablet, name))
     }
 
-    /// Read the tablet's description. Blocking.
+    /// Read the tablet's meta. Blocking.
     pub(crate) fn meta(&self) -> Result<TabletMeta> {
         let path = self.bundle.join(METAS);
         let read = || -> Result<TabletMeta> {
@@ -169,16 +162,15 @@ impl TabletSnapshot {
     }
 }
 
-/// A whole bundle.
+/// A complete bundle.
 pub(crate) struct Bundle(Arc<Path>);
 
 impl Bundle {
-    /// Its directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.0
     }
 
-    /// The snapshots in it. Blocking.
+    /// The tablet snapshots in the bundle. Blocking.
     pub(crate) fn snapshots(&self) -> Result<impl Iterator<Item = TabletSnapshot> + use<>> {
         let path = self.0.join(INDEX);
         let read = || -> Result<Vec<Entry>> { decode(&fs::read(&path)?) };

@@ -1,13 +1,13 @@
-//! Make snapshots: hard links of a tablet's files at exactly one version, and a copy of the meta of that version.
+//! Makes snapshots: hard links to a tablet's files at exactly one version, and a copy of that version's meta.
 //!
-//! Steps: link many tablets at once into bundles that end in `.tmp` (see `bundle`); then, once per data directory, sync
-//! the file system, give the bundles their names, sync again. An fsync per tablet would cost more than all the links
-//! together. A crash leaves `.tmp` directories, which go away with the job, and whole ones, which the repeated task
-//! keeps. A task of the same job that still runs is ended first (see `agent::queue`).
+//! Tablets are linked in groups into `.tmp` bundles (see `bundle`). Then, once per data directory, the file system is
+//! synced, the bundles are renamed and it is synced again. An fsync per tablet would cost more than all the links
+//! together. A crash leaves `.tmp` directories, which are removed with the job, and complete bundles, which the retried
+//! task reuses. A running task of the same job is stopped first (see `agent::queue`).
 //!
-//! A tablet that cannot be linked (gone, behind, merged beyond the version, a file of the wrong size) is reported and
-//! does not stop the others: the leader takes another replica for it. Files that turn out to be gone or of the wrong size
-//! make their tablet bad, as they do when a scan or the scrub meets them, so that it is repaired.
+//! A tablet that cannot be linked (missing, stale, compacted past the version, or with a file of the wrong size) is
+//! reported and does not stop the others; the leader picks another replica for it. A missing or wrongly sized file
+//! marks its tablet bad, as in a scan or scrub, so that it is repaired.
 
 use crate::snapshot::bundle::{self, Bundle, Size, TabletSnapshot, Writer, Written};
 use crate::snapshot::{RunId, commit, deleted};
@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 /// Tablets linked by one blocking call, into one bundle for each data directory.
 const TABLETS_PER_BUNDLE: usize = 64;
-/// Blocking calls at once.
+/// Maximum concurrent blocking calls.
 const CALLS: usize = 4;
 
 /// Run the task.
@@ -94,18 +94,17 @@ fn answer(made: &[(u64, Size)], failures: Vec<v1::TabletFailure>) -> v1::Snapsho
     }
 }
 
-/// What came of some tablets.
 #[derive(Default)]
 struct Linked {
-    /// Those that were linked.
+    /// The ids and sizes of the linked tablets.
     made: Vec<(u64, Size)>,
     failures: Vec<(u64, Error)>,
-    /// With their data directories.
+    /// The written bundles, each with its data directory.
     bundles: Vec<(PathBuf, Written)>,
 }
 
-/// Snapshots that an earlier run made. A bundle that does not check out, or has a tablet at another version, goes: its
-/// tablets are made again.
+/// Snapshots from an earlier run. A bundle that is invalid or has a tablet at another version is removed, and its
+/// tablets are linked again.
 async fn made_before(
     ctx: &TaskContext,
     job: u64,
@@ -131,7 +130,7 @@ async fn made_before(
     found.map_err(|error| Error::bug(format!("earlier snapshots of job {job}: {error}")))?
 }
 
-/// The wanted snapshots of a bundle, all of them readable.
+/// The wanted snapshots of a bundle; fails if one is unreadable or at another version.
 fn check(bundle: &Bundle, wanted: &HashMap<u64, u64>) -> Result<Vec<TabletSnapshot>> {
     let mut found = Vec::new();
     for snapshot in bundle.snapshots()? {
@@ -175,10 +174,10 @@ async fn link_all(ctx: &TaskContext, job: u64, run: &RunId, tablets: Vec<v1::Tab
     all.await.map_err(|error| Error::bug(format!("snapshots of job {job}: {error}")))?
 }
 
-/// The bundles that some tablets are linked into, by data directory.
+/// The open bundles for one group of tablets, by data directory.
 struct Writers {
     job: u64,
-    /// From the first tablet to the last.
+    /// The group's range of tablet ids.
     ids: RangeInclusive<u64>,
     run: RunId,
     open: BTreeMap<PathBuf, Writer>,
@@ -197,11 +196,11 @@ impl Writers {
 
 fn link_one(store: &TabletStore, tablet: &v1::TabletVersion, writers: &mut Writers) -> Result<()> {
     let found = store.find(tablet.tablet_id)?;
-    // The files stay until they are linked, also when compaction replaces them meanwhile.
+    // Pin the files until they are linked, in case compaction replaces them.
     let (meta, _pin) = found.pinned(tablet.version, |_| true)?;
     if let Err((file, error)) = writers.on(found.disk())?.add(&found.dir(), &meta) {
         if let Some(file) = file.filter(|_| matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound)) {
-            // Marks the tablet bad if it is; the snapshot fails either way.
+            // Marks the tablet bad if the file is damaged; the snapshot fails either way.
             let _ = store.check_file(&found, file);
         }
         return Err(error).context(|| format!("snapshot of tablet {}", tablet.tablet_id));

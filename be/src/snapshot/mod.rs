@@ -1,10 +1,10 @@
-//! What jobs own on this backend's disks: the snapshots of backups (`snapshot/<job>/`, hard links and copies of metas, see
-//! [`bundle`]) and the tablets of restores that are not in force yet (`restore/<job>/<tablet>/`).
+//! The data that jobs own on this backend: backup snapshots (`snapshot/<job>/`, hard links and copies of metas, see
+//! [`bundle`]) and restored tablets that are not active yet (`restore/<job>/<tablet>/`).
 //!
-//! Each directory in there is made under a name of the run that ends in `.tmp`, and renamed when all of it is durable, so a
-//! directory without that ending is whole. A crash leaves `.tmp` directories, which no later run uses. Everything of a
-//! job goes away with [`release`]; a backend that restarts reports the jobs it still holds something of
-//! ([`TabletStore::jobs`]), and the leader releases those that ended meanwhile.
+//! Each directory is built under a run-specific `.tmp` name and renamed once it is durable, so a directory without that
+//! suffix is complete. A crash leaves `.tmp` directories, which later runs ignore. [`release`] removes all data of a
+//! job. After a restart the backend reports the jobs that still own data ([`TabletStore::jobs`]), and the leader
+//! releases those that have ended.
 
 pub(crate) mod bundle;
 mod deleted;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The first data directory that works and in which `path_in` exists, and that path.
+/// The first usable data directory in which `path_in` exists, and that path.
 pub(crate) fn find_in(
     store: &TabletStore,
     path_in: impl Fn(&DirLayout) -> PathBuf,
@@ -34,8 +34,8 @@ pub(crate) fn find_in(
     Ok(None)
 }
 
-/// Makes names that are only this run's: a run that was cancelled may have file work going on for a moment, which must
-/// not meet that of the next run of the same task.
+/// Makes file names unique to one run of a task. A cancelled run may keep doing file work briefly, which must not
+/// collide with the next run.
 #[derive(Debug, Clone)]
 pub(crate) struct RunId(String);
 
@@ -44,7 +44,7 @@ impl RunId {
         RunId(uuid::Uuid::new_v4().simple().to_string())
     }
 
-    /// `<path>-<run>.tmp`.
+    /// The temporary name for `path`: `<path>-<run>.tmp`.
     pub(crate) fn tmp(&self, path: &Path) -> PathBuf {
         let mut name = path.as_os_str().to_owned();
         name.push(format!("-{}.{TMP_SUFFIX}", self.0));
@@ -52,7 +52,8 @@ impl RunId {
     }
 }
 
-/// Give everything its name, with two syncs per data directory; all of them at the same time.
+/// Rename all entries to their final names, with two syncs per data directory. The directories are handled
+/// concurrently.
 pub(crate) async fn commit(batches: BTreeMap<PathBuf, Batch>) -> Result<()> {
     let commits = batches.into_iter().map(|(root, batch)| async move {
         tokio::task::spawn_blocking(move || batch.commit(&root))

@@ -1,6 +1,6 @@
-//! Remove everything a job owns here, and before that the links it needs no more. Missing is fine, so repeating it is too; a
-//! crash in the middle leaves some of it, which the next start reports as a job that still owns something. So does a data
-//! directory that did not work and does again.
+//! Removes a job's data from this backend: uploaded links early, and everything at the end. Missing files are ignored,
+//! so removal is idempotent. Leftovers from a crash, or on a data directory that recovers, are reported to the leader
+//! as jobs that still own data.
 
 use crate::snapshot::bundle::bundles;
 use crate::tablet::TabletStore;
@@ -19,8 +19,8 @@ pub async fn run(ctx: &TaskContext, work: v1::ReleaseJob) -> Result<Output> {
     Ok(Output::Tablets(v1::TabletsDone::default()))
 }
 
-/// Remove the links of tablets that are uploaded, so that what was merged since takes no room for the rest of the job. What
-/// describes them is small, and stays until the job is released.
+/// Remove the links of uploaded tablets, so that files replaced by compaction take no space for the rest of the job.
+/// The metas are small and stay until the job is released.
 pub async fn unlink(ctx: &TaskContext, work: v1::UnlinkSnapshots) -> Result<Output> {
     let (store, job) = (Arc::clone(&ctx.store), work.job_id);
     let remove = move || -> Result<()> {
@@ -37,7 +37,7 @@ pub async fn unlink(ctx: &TaskContext, work: v1::UnlinkSnapshots) -> Result<Outp
     Ok(Output::Tablets(v1::TabletsDone::default()))
 }
 
-/// All data directories that work are tried; the first error is returned.
+/// Remove the job's directories from all usable disks. Continues after an error and returns the first one.
 fn remove(store: &TabletStore, job: u64) -> Result<()> {
     let mut outcome = Ok(());
     for disk in store.usable_disks() {

@@ -22,7 +22,7 @@ pub(crate) fn convert(
     let columns: Vec<usize> = (0..meta.schema.columns.len()).collect();
     let origin = Arc::new(Directory(dir.to_owned()));
     let plan = ReadPlan::new(origin, (&meta.schema, &meta.deletes), (&columns, meta.schema.arrow()), None)?;
-    // The stages of a widened SUM can only be added up over the whole tablet.
+    // A widened SUM column can only be added up over the whole tablet, so merge all rowsets at once.
     let group = if meta.schema.has_widened_sums() { usize::MAX } else { 1 };
     let mut rowsets = Vec::new();
     for inputs in meta.rowsets.chunks(group) {

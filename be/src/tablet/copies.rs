@@ -1,13 +1,12 @@
-//! Copies of one tablet in several data directories, as they are found when one of them comes back after an absence.
+//! Resolves copies of one tablet in several data directories, which appear when a failed directory comes back.
 //!
-//! A copy may only go to the trash when the one that stays has every row it has. Copies that went different ways are
-//! never chosen between: the tablet is bad, all of them stay, and the leader takes another replica.
+//! A copy may go to the trash only if the remaining copy has all its rows. If copies have diverged, all are kept, the
+//! tablet is marked bad and the leader uses another replica.
 
 use crate::tablet::disk::Disk;
 use crate::tablet::meta::TabletMeta;
 use std::sync::Arc;
 
-/// A copy that reads well.
 #[derive(Debug, Clone)]
 pub(crate) struct Copy {
     pub(crate) disk: Arc<Disk>,
@@ -17,15 +16,15 @@ pub(crate) struct Copy {
 /// What to do with the copies of a tablet.
 #[derive(Debug)]
 pub(crate) enum Choice {
-    /// Serve the first; the others have nothing that it does not have.
+    /// Serve the first copy, which contains all rows of the others.
     Serve(Copy, Vec<Copy>),
-    /// Their rows differ: serve none.
+    /// The copies have diverged: serve none.
     Differ(Copy, String),
 }
 
 /// Choose between copies of one tablet; `None` when there are none.
 pub(crate) fn choose(mut copies: Vec<Copy>) -> Option<Choice> {
-    // The newest last; of equal ones any.
+    // Sort the newest copy last; ties are arbitrary.
     copies.sort_by_key(|copy| copy.meta.version);
     let newest = copies.pop()?;
     match copies.iter().find(|older| !contains(&newest.meta, &older.meta)) {
@@ -74,7 +73,7 @@ mod tests {
         let three = two.next(file("b"));
         assert_eq!(choice(&[]), "none");
         assert_eq!(choice(&[&three, &two, &two]), "serve 3, 2 older");
-        // Made again without its rows, at the same version and further on.
+        // A tablet recreated without its rows, at the same version and at a later one.
         let empty = TabletMeta::empty(7, 1, 2, schema()).next(vec![]);
         assert_eq!(choice(&[&empty, &two]), "differ");
         assert_eq!(choice(&[&two, &empty.next(vec![]).next(file("c"))]), "differ");

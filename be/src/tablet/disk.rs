@@ -1,11 +1,10 @@
-//! One data directory: claimed by one process at a time and by one cluster for good.
+//! One data directory. It is locked by one process at a time and belongs to one cluster permanently.
 //!
 //! The lock is a `flock`, which the kernel releases however the process ends. `cluster_id` is written before the first
-//! tablet can be, so a directory without it holds nothing.
+//! tablet, so a directory without it holds no data.
 //!
-//! A directory that cannot be read or written has a *fault* and is not used: neither for new rows nor for old ones. That
-//! goes for one that fails later as for one that cannot even be claimed when the backend starts; what the others hold is
-//! served all the same (see `disks`). A full disk has no fault.
+//! A directory that cannot be read or written has a *fault*, and is used for neither reads nor writes, whether it fails
+//! at startup or later. The other directories keep serving (see `disks`). A full disk is not a fault.
 
 use crate::config::DataDir;
 use crate::limits::DISK_RESERVE_BYTES;
@@ -22,7 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-/// Of a small disk this part is kept free, one of so many.
+/// On a small disk, 1/`RESERVE_DIVISOR` of the space is kept free.
 const RESERVE_PART: u64 = 20;
 
 /// A data directory.
@@ -34,11 +33,11 @@ pub struct Disk {
     data_bytes: AtomicU64,
     trash_bytes: AtomicU64,
     promised_bytes: AtomicU64,
-    /// Held by who tests the directory: two would meet in one file.
+    /// Serializes probes of the directory, which all use the same file.
     testing: Mutex<()>,
 }
 
-/// See [`Disk::promise`].
+/// A guard for space that a restore is about to use; see [`Disk::promise`].
 #[derive(Debug)]
 pub(crate) struct Promise {
     disk: Arc<Disk>,
@@ -53,9 +52,9 @@ impl Drop for Promise {
 
 #[derive(Debug)]
 struct State {
-    /// `None` while it could not be claimed.
+    /// `None` until the directory has been locked.
     claim: Option<Claim>,
-    /// Why it is not used.
+    /// Why the directory is unusable, if it is.
     fault: Option<String>,
 }
 
@@ -65,8 +64,8 @@ struct Claim {
     clock: TrashClock,
 }
 
-/// Milliseconds for which processes have had the directory open, from one start to the next with an error of one sweep.
-/// Unlike the time of day it never jumps, so a machine whose date is set wrong for a moment does not empty its trash.
+/// Counts the milliseconds for which the directory has been open, across restarts, to within one sweep interval. Unlike
+/// wall-clock time it never jumps, so a briefly wrong date does not empty the trash.
 #[derive(Debug)]
 struct TrashClock {
     before_ms: u64,
@@ -74,8 +73,8 @@ struct TrashClock {
 }
 
 impl Disk {
-    /// Claim a directory; it and its folders are created when missing. Conflict when somebody else has it; whatever else
-    /// is wrong with it is its fault.
+    /// Lock a directory, creating it and its subdirectories if needed. Fails with `Conflict` if it is already locked;
+    /// any other error is recorded as the disk's fault.
     pub(crate) fn open(dir: &DataDir) -> Result<Disk> {
         let layout = DirLayout::new(&dir.path);
         let (claim, fault) = match claim(&layout) {
@@ -94,7 +93,7 @@ impl Disk {
         })
     }
 
-    /// Its paths.
+    /// The paths within the directory.
     pub fn layout(&self) -> &DirLayout {
         &self.layout
     }
@@ -104,12 +103,12 @@ impl Disk {
         self.layout.root()
     }
 
-    /// Whether it has no fault.
+    /// Whether the directory has no fault.
     pub fn usable(&self) -> bool {
         sync::lock(&self.state).fault.is_none()
     }
 
-    /// Why it is not used; `None` when it is.
+    /// Why the directory is unusable; `None` if it is usable.
     pub fn fault(&self) -> Option<String> {
         sync::lock(&self.state).fault.clone()
     }
@@ -118,7 +117,7 @@ impl Disk {
         sync::lock(&self.state).fault = fault;
     }
 
-    /// Total and available bytes, both no more than its capacity allows; (0, 0) when it has a fault.
+    /// Total and available bytes, limited by the configured capacity; (0, 0) if the directory has a fault.
     pub fn space(&self) -> (u64, u64) {
         if !self.usable() {
             return (0, 0);
@@ -129,13 +128,13 @@ impl Disk {
         (total.min(capacity), available.min(capacity.saturating_sub(used)))
     }
 
-    /// Bytes that new rows may take. The last ones are kept for what makes room again: merges, versions, drops.
+    /// Bytes available for new rows. A reserve is kept for work that frees space: compaction, version changes and
+    /// drops.
     pub fn room(&self) -> u64 {
         let (total, available) = self.space();
         available.saturating_sub(reserve(total))
     }
 
-    /// Refuse new rows when there is no room for them.
     pub(crate) fn check_room(&self) -> Result<()> {
         if !self.usable() || self.room() > 0 {
             return Ok(());
@@ -146,7 +145,7 @@ impl Disk {
         )))
     }
 
-    /// How full it is, for errors.
+    /// Describe the free space, for error messages.
     pub(crate) fn describe_room(&self) -> String {
         let (total, available) = self.space();
         let (path, mib) = (self.root().display(), |bytes: u64| bytes >> 20);
@@ -165,7 +164,7 @@ impl Disk {
         Ok(jobs)
     }
 
-    /// Bytes that a restore is about to write here, until the guard is dropped: a hint for the choice of disks.
+    /// Record that a restore is about to write `bytes` here, until the guard drops. Only a hint for disk selection.
     pub(crate) fn promise(self: &Arc<Disk>, bytes: u64) -> Promise {
         self.promised_bytes.fetch_add(bytes, Ordering::Relaxed);
         Promise { disk: Arc::clone(self), bytes }
@@ -193,19 +192,19 @@ impl Disk {
         self.trash_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// The time of the trash's clock.
+    /// The current time of the trash clock, in milliseconds.
     pub(crate) fn trash_now(&self) -> u64 {
         let state = sync::lock(&self.state);
         let now = |clock: &TrashClock| clock.before_ms + clock.opened.elapsed().as_millis() as u64;
         state.claim.as_ref().map_or(0, |claim| now(&claim.clock))
     }
 
-    /// Let the clock go on from here after a restart.
+    /// Persist the trash clock, so that it resumes from here after a restart.
     pub(crate) fn keep_trash_clock(&self) -> Result<()> {
         fsx::write_durably(&self.layout.trash_clock(), self.trash_now().to_string().as_bytes())
     }
 
-    /// Whether it can be written and read now; a directory that was never claimed is claimed. Blocking.
+    /// Probe whether the directory is writable and readable, locking it first if that failed earlier. Blocking.
     pub(crate) fn test(&self) -> Result<()> {
         let _alone = sync::lock(&self.testing);
         let place_of = |claim: &Claim| claim.lock.metadata().map(|held| (held.dev(), held.ino()));
@@ -244,12 +243,12 @@ impl Disk {
         fsx::write_durably(&self.layout.cluster_id(), cluster_id.as_bytes())
     }
 
-    /// The highest leader term written here; 0 when none is.
+    /// The highest leader term stored in this directory; 0 if there is none.
     pub(crate) fn leader_term(&self) -> Result<u64> {
         read_number(&self.layout.leader_term())
     }
 
-    /// The recovery epoch that its tablets were reconciled with; 0 before the first.
+    /// The recovery epoch that this directory's tablets were reconciled with; 0 before the first.
     pub(crate) fn epoch(&self) -> Result<u64> {
         read_number(&self.layout.epoch())
     }
@@ -259,12 +258,13 @@ impl Disk {
     }
 
     pub(crate) fn set_leader_term(&self, term: u64) -> Result<()> {
-        // A full disk must not keep a backend from following the next leader. Terms only grow, so no old digit stays behind.
+        // A full disk must not stop a backend from following the next leader. Terms only grow, so overwriting in place
+        // leaves no stale digits.
         fsx::write_at_any_cost(&self.layout.leader_term(), term.to_string().as_bytes())
     }
 }
 
-/// What is kept free of so many bytes.
+/// The space to keep free on a disk of `total` bytes.
 fn reserve(total: u64) -> u64 {
     (total / RESERVE_PART).min(DISK_RESERVE_BYTES)
 }
@@ -272,7 +272,7 @@ fn reserve(total: u64) -> u64 {
 fn claim(layout: &DirLayout) -> Result<Claim> {
     let root = layout.root();
     fsx::create_dir(root).context(|| format!("data directory {}", root.display()))?;
-    // Held open for reading alone, so that the file system can still be made read-only.
+    // Keep the lock file open read-only, so that the file system can still be remounted read-only.
     let lock = File::create(layout.lock()).and_then(|_| File::open(layout.lock()));
     let lock = lock.context(|| format!("data directory {} is not writable", root.display()))?;
     flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
@@ -284,13 +284,14 @@ fn claim(layout: &DirLayout) -> Result<Claim> {
     for folder in layout.folders() {
         fsx::create_dir(&folder).context(|| format!("data directory {}", root.display()))?;
     }
-    // A clock that is gone or cannot be read begins anew; what seems to be of the future then is kept once more.
+    // A missing or unreadable clock restarts at 0. Trash entries then seem to be from the future, and are kept for
+    // another period.
     let text = fs::read_to_string(layout.trash_clock()).unwrap_or_default();
     let clock = TrashClock { before_ms: text.trim().parse().unwrap_or(0), opened: Instant::now() };
     Ok(Claim { lock, clock })
 }
 
-/// Synced, because a disk that is gone still takes what only goes into memory.
+/// Write, fsync and read back a probe file. Without the fsync, the page cache would hide a dead disk.
 fn write_and_read(path: &Path) -> io::Result<()> {
     const BYTES: &[u8] = b"probe";
     let mut file = File::create(path)?;
@@ -303,7 +304,7 @@ fn write_and_read(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether an error says that the disk does not work, not that it is full or that this process lacks something.
+/// Whether an error indicates a disk failure, as opposed to a full disk or exhausted process resources.
 fn blames_the_disk(error: &io::Error) -> bool {
     use io::ErrorKind::{Interrupted, OutOfMemory, QuotaExceeded, StorageFull};
     let too_many_files = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
@@ -311,7 +312,7 @@ fn blames_the_disk(error: &io::Error) -> bool {
         && !error.raw_os_error().is_some_and(|code| too_many_files.contains(&code))
 }
 
-/// 0 if the file does not exist.
+/// Read a number from a file; 0 if the file does not exist.
 fn read_number(path: &Path) -> Result<u64> {
     let Some(text) = read_text(path)? else { return Ok(0) };
     text.parse().map_err(|_| Error::corrupt(format!("{} does not hold a number", path.display())))
@@ -325,7 +326,7 @@ fn read_text(path: &Path) -> Result<Option<String>> {
     }
 }
 
-/// The directory entries whose name is an id, with the id.
+/// The ids of the directory entries that are named by an id.
 pub(crate) fn id_entries(folder: &Path) -> Result<Vec<u64>> {
     let mut ids = Vec::new();
     for entry in fs::read_dir(folder).context(|| format!("list {}", folder.display()))? {
@@ -364,7 +365,7 @@ mod tests {
         disk.set_cluster_id("c1").unwrap();
         disk.set_leader_term(7).unwrap();
         assert_eq!((disk.cluster_id().unwrap(), disk.leader_term().unwrap()), (Some("c1".to_owned()), 7));
-        // On a full disk too, or nobody could lead this backend any more.
+        // The term must be writable on a full disk too, or the backend could not follow a new leader.
         std::os::unix::fs::symlink("/dev/full", disk.layout().leader_term().with_extension("tmp")).unwrap();
         disk.set_leader_term(12).unwrap();
         assert_eq!(disk.leader_term().unwrap(), 12);
@@ -381,14 +382,14 @@ mod tests {
         assert!(disk.usable());
         fs::rename(&root, &aside).unwrap();
         assert!(disk.test().unwrap_err().message().contains("unmounted"));
-        // Another file system in its place, with a lock of its own.
+        // Simulate another file system mounted at the same path, with its own lock file.
         fs::create_dir(&root).unwrap();
         fs::write(root.join("lock"), b"").unwrap();
         assert!(disk.test().unwrap_err().message().contains("unmounted"));
         fs::remove_dir_all(&root).unwrap();
         fs::rename(&aside, &root).unwrap();
         disk.test().unwrap();
-        // One that cannot be claimed at the start is claimed as soon as it can.
+        // A directory that cannot be locked at startup is locked as soon as possible.
         fs::write(&aside, b"a file").unwrap();
         let late = open(&aside);
         assert!(!late.usable() && late.fault().unwrap().contains("aside") && late.space() == (0, 0));

@@ -1,11 +1,12 @@
-//! The data directories together: which one takes a tablet, and what happens when one fails.
+//! Manages the set of data directories: tablet placement and disk failures.
 //!
-//! A new tablet goes to a directory that its id decides, in proportion to the room of each. So directories of any size fill up
-//! evenly, the tablets of a small table lie on several, and loads that come first at the same moment agree.
+//! A new tablet's directory is chosen from its id, weighted by free space. So directories of any size fill up evenly, a
+//! small table's tablets spread over several, and concurrent first loads choose the same one.
 //!
-//! All are looked at every few seconds. What lies in one that fails is set aside: reported as bad, never read, and repaired
-//! by the leader from other replicas, into another directory of this backend or, when none is left, on another backend. A directory
-//! that works again gives back what was not repaired meanwhile, as old as it is; the rest goes to its trash.
+//! All directories are probed every few seconds. The tablets on a failed one are reported as bad and never read. The
+//! leader repairs them from other replicas, into another directory of this backend or, if none is left, on another
+//! backend. When a directory recovers, its unrepaired tablets are served again, however stale; the rest go to its
+//! trash.
 
 use crate::sync;
 use crate::tablet::disk::{Disk, id_entries};
@@ -20,7 +21,7 @@ impl TabletStore {
         self.disks().iter().filter(|disk| disk.usable())
     }
 
-    /// Unavailable, with what is wrong with each, when no data directory works.
+    /// Fails with `Unavailable`, listing each fault, if no data directory is usable.
     pub(crate) fn check_some_disk_works(&self) -> Result<()> {
         if self.usable_disks().next().is_some() {
             return Ok(());
@@ -29,7 +30,7 @@ impl TabletStore {
         Err(Error::unavailable(format!("no data directory of this backend works: {}", faults.join("; "))))
     }
 
-    /// The disk where rows for a tablet go: where it is, or where it should be created. NoSpace when they cannot.
+    /// The tablet's disk, or for a new tablet the disk to create it on. Fails with `NoSpace` if that disk is full.
     pub(crate) fn disk_of(&self, tablet: u64) -> Result<Arc<Disk>> {
         match self.tablet(tablet) {
             Some(tablet) => tablet.disk().check_room().map(|()| tablet.disk().clone()),
@@ -37,7 +38,7 @@ impl TabletStore {
         }
     }
 
-    /// A disk for a tablet that is new here and has so many bytes. NoSpace when there is no room for them.
+    /// Choose a disk for a new tablet of `bytes` bytes. Fails with `NoSpace` if none has room.
     pub(crate) fn disk_for(&self, tablet: u64, bytes: u64) -> Result<Arc<Disk>> {
         self.check_some_disk_works()?;
         let rooms: Vec<u64> = self.disks().iter().map(|disk| disk.room()).collect();
@@ -52,14 +53,14 @@ impl TabletStore {
         )))
     }
 
-    /// The disk with the most space, for what takes little or does not stay.
+    /// The disk with the most free space, for small or temporary files.
     pub(crate) fn roomiest_disk(&self) -> Result<Arc<Disk>> {
         self.check_some_disk_works()?;
         let roomiest = self.usable_disks().max_by_key(|disk| disk.space().1);
         roomiest.cloned().ok_or_else(|| Error::unavailable("no data directory of this backend works"))
     }
 
-    /// Look whether the disks work, set aside what lies on those that do not, and take back those that do again. Blocking.
+    /// Probe all disks: take the tablets on failed ones offline, and reattach those that recovered. Blocking.
     pub fn look_after_disks(&self) {
         for disk in self.disks() {
             match (disk.test(), disk.usable()) {
@@ -74,7 +75,7 @@ impl TabletStore {
         }
     }
 
-    /// Look whether the disks that worked still do, and set aside what lies on those that do not. Blocking.
+    /// Probe the usable disks, and take the tablets on failed ones offline. Blocking.
     pub(crate) fn set_failed_disks_aside(&self) {
         for disk in self.usable_disks() {
             if let Err(error) = disk.test() {
@@ -83,20 +84,20 @@ impl TabletStore {
         }
     }
 
-    /// Jobs that own something on data directories that work again, each told once.
+    /// Take the ids of jobs that own data on recovered directories; each is returned once.
     pub(crate) fn take_returned_jobs(&self) -> Vec<u64> {
         std::mem::take(&mut *sync::lock(&self.returned_jobs)).into_iter().collect()
     }
 
-    /// A disk does not work: serve nothing of it.
+    /// Mark a disk as failed and stop serving its tablets.
     fn fail(&self, disk: &Arc<Disk>, error: &Error) {
         let is_new = disk.usable();
         disk.set_fault(Some(error.message().to_owned()));
-        // Also what a publish that was under way registered after the last look.
+        // Repeated on every probe, to catch tablets that an in-flight publish registered since the last one.
         let lost: Vec<u64> =
             self.tablets().iter().filter(|tablet| Arc::ptr_eq(tablet.disk(), disk)).map(|tablet| tablet.id()).collect();
         let bad = |id: &u64| (*id, BadTablet { path: disk.layout().tablet(*id), reason: error.message().to_owned() });
-        // Known as bad before it is not served any more: it is never taken for one that was never here.
+        // Mark the tablets bad before removing them, so that they never appear to be merely absent.
         sync::write(&self.bad).extend(lost.iter().map(bad));
         sync::write(&self.tablets).retain(|_, tablet| !Arc::ptr_eq(tablet.disk(), disk));
         if is_new || !lost.is_empty() {
@@ -106,7 +107,7 @@ impl TabletStore {
         }
     }
 
-    /// A disk works again: serve what was not repaired elsewhere meanwhile.
+    /// Reattach a recovered disk and serve its tablets that were not repaired elsewhere in the meantime.
     fn take_back(&self, disk: &Arc<Disk>) -> Result<()> {
         if let (Some(theirs), Some(ours)) = (disk.cluster_id()?, self.cluster_id()?)
             && theirs != ours
@@ -114,15 +115,15 @@ impl TabletStore {
             return Err(Error::conflict(format!("it belongs to cluster {theirs}, not to {ours}")));
         }
         self.check_epoch(disk)?;
-        // Jobs may have ended without it.
+        // Jobs may have ended while the disk was offline.
         let jobs = disk.jobs()?;
         self.staging().load(disk)?;
         let (mut back, mut old) = (0, 0);
         for id in id_entries(&disk.layout().data())? {
-            // For each anew: there may be a hundred thousand, and loads of others go on meanwhile.
+            // Lock per tablet: there may be 100,000 of them, and loads into other tablets must continue.
             let _no_publish = sync::lock(self.publishing());
             match self.tablet(id) {
-                // Of an earlier try that did not get to its end, or of a publish that was under way when the disk failed.
+                // Already registered by an incomplete attempt, or by a publish in flight when the disk failed.
                 Some(here) if Arc::ptr_eq(here.disk(), disk) => continue,
                 Some(_) => {
                     self.move_to_trash(disk, id)?;
@@ -143,7 +144,7 @@ impl TabletStore {
             disk.set_cluster_id(&cluster)?;
         }
         disk.set_fault(None);
-        // Not before: what the leader then has removed is looked for on disks that work.
+        // Report the jobs only after clearing the fault: releasing a job only searches usable disks.
         sync::lock(&self.returned_jobs).extend(jobs);
         self.measure_trash(disk);
         self.changed();
@@ -153,8 +154,8 @@ impl TabletStore {
     }
 }
 
-/// One of the disks with more than `bytes` of room: each gets tablets by its share of all room, neighbours in turn, and a tablet
-/// always the same one as long as rooms hardly change.
+/// Choose a disk with more than `bytes` free, weighted by free space. Consecutive tablet ids alternate between disks,
+/// and a tablet's choice is stable under small changes in free space.
 fn choose(tablet: u64, bytes: u64, rooms: &[u64]) -> Option<usize> {
     let fitting = || rooms.iter().enumerate().filter(|(_, room)| **room > bytes);
     let all = fitting().fold(0_u64, |sum, (_, room)| sum.saturating_add(*room));
@@ -187,7 +188,7 @@ mod tests {
         let of_few = (100..108).filter(|tablet| choose(*tablet, 0, &[1_000, 1_000]) == Some(0)).count();
         assert_eq!(of_few, 4);
         assert_eq!((choose(1, 10, &[10, 0]), choose(1, 0, &[])), (None, None));
-        // More room somewhere moves few.
+        // A small change in free space moves few tablets.
         let same = |tablet: &u64| choose(*tablet, 0, &[1_000, 1_000]) == choose(*tablet, 0, &[1_000, 1_010]);
         assert!((0..1_000).filter(same).count() > 980);
     }
@@ -223,14 +224,14 @@ mod tests {
         assert!(store.find(lost[0]).unwrap_err().message().contains("unmounted"));
         assert!(store.disks()[0].fault().is_some() && store.check_some_disk_works().is_ok());
         store.set_leader_term(7).unwrap();
-        // Jobs end without it, and are told of when it is back.
+        // Jobs on the failed directory are hidden, and reported once it recovers.
         assert_eq!(crate::snapshot::find_in(&store, |layout| layout.snapshot_job(3)).unwrap().map(|(_, at)| at), None);
         assert_eq!((store.jobs().unwrap(), store.take_returned_jobs()), (vec![], vec![]));
-        // New rows and dropped tablets do without it.
+        // Loads and drops work without the failed directory.
         (21..=30).for_each(|tablet| load(&store, (tablet, 2), &schema(), &[batch(&[1])]));
         assert_eq!(on(&store, &dirs[1]).len(), kept.len() + 10);
         assert!(store.drop_tablets(&[kept[0]]).is_empty());
-        // One of the lost ones is made anew, as a repair does.
+        // Recreate one of the lost tablets, as a repair would.
         store.take_bad(lost[0]);
         load(&store, (lost[0], 2), &schema(), &[batch(&[1, 2])]);
 
@@ -253,11 +254,11 @@ mod tests {
         let under_way = store.tablet(lost[0]).unwrap();
         fs::rename(&dirs[0], &aside).unwrap();
         store.look_after_disks();
-        // A publish that began before ends after the look.
+        // A publish that started before the failure finishes after the probe.
         store.take_bad(lost[0]);
         store.put_back(under_way);
         fs::rename(&aside, &dirs[0]).unwrap();
-        // The first try does not get to its end.
+        // The first attempt to reattach the directory fails partway.
         let jobs = dirs[0].join("restore");
         fs::rename(&jobs, &aside).unwrap();
         store.look_after_disks();

@@ -1,4 +1,4 @@
-//! The folder `extra/` of a set-aside tablet: the rows of its later loads, as files that a stream load takes.
+//! The folder `extra/` of a set-aside tablet: the rows of its later loads, as files that a stream load accepts.
 
 use crate::tablet::meta::{Rowset, TabletMeta};
 use coffer_rowset::{Directory, FileWriter, ReadPlan};
@@ -38,7 +38,8 @@ pub(super) fn write(
     Ok(())
 }
 
-/// The rowset after a version. If none starts there, the next one is empty or an overwrite, which spans all earlier versions.
+/// The rowset that follows `version`. If none starts at `version + 1`, it is an empty rowset that spans `version`, or
+/// an overwrite, which spans all earlier versions.
 fn following(rowsets: &[Rowset], version: u64) -> Option<&Rowset> {
     let later = || rowsets.iter().filter(|rowset| rowset.to > version);
     let starting = later().filter(|rowset| rowset.from == version + 1).max_by_key(|rowset| rowset.to);

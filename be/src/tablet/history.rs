@@ -1,9 +1,10 @@
-//! What a tablet had before: rowsets that compaction replaced, and who still reads what.
+//! Tracks a tablet's rowsets that compaction replaced, and the files that readers have pinned.
 //!
-//! A replaced rowset is kept for a while, so that a version that was pinned before, or a scan that was begun on another
-//! replica, can still be read. The list is in the file `replaced` beside the meta. It is written before the meta that
-//! replaces the rowsets, and again, shorter, before their files are removed: a crash leaves entries that are in force (left
-//! out when read), or files that neither lists (removed when the store is opened). Losing the list loses only the grace.
+//! A replaced rowset is kept for a grace period, so that a previously pinned version, or a scan that began on another
+//! replica, can still be read. The list is in the file `replaced` next to the meta. It is written before the meta that
+//! replaces the rowsets, and shortened before their files are removed. A crash therefore leaves either entries that are
+//! still active (ignored on reading) or unlisted files (removed when the store opens). Losing the list only loses the
+//! grace period.
 
 use crate::tablet::layout::replaced_file;
 use crate::tablet::meta::{self, Rowset, TabletMeta};
@@ -14,19 +15,18 @@ use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::Path;
 
-/// A rowset that is not in force any more.
+/// A rowset that was replaced and is no longer active.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replaced {
     pub(crate) rowset: Rowset,
-    /// Time of the disk's clock (see `trash`) when it was replaced, milliseconds.
+    /// When the rowset was replaced, in milliseconds of the disk's trash clock (see `trash`).
     pub(crate) since_ms: u64,
 }
 
-/// Replaced rowsets and readers.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     pub(super) replaced: Vec<Replaced>,
-    /// Readers by file.
+    /// Number of readers per file.
     pins: HashMap<String, usize>,
 }
 
@@ -35,7 +35,7 @@ impl History {
         History { replaced, pins: HashMap::new() }
     }
 
-    /// Hold the files of a description; returns what [`History::unpin`] wants back.
+    /// Pin the files of `meta`. Returns the list to pass to [`History::unpin`].
     pub(super) fn pin(&mut self, meta: &TabletMeta) -> Vec<String> {
         let files: Vec<String> = meta.files().map(|file| file.name.clone()).collect();
         for file in &files {
@@ -55,7 +55,6 @@ impl History {
         }
     }
 
-    /// Whether somebody reads a file of this rowset.
     pub(super) fn is_pinned(&self, rowset: &Rowset) -> bool {
         rowset.files.iter().any(|file| self.pins.contains_key(&file.name))
     }
@@ -65,7 +64,7 @@ impl History {
     }
 }
 
-/// The list in a tablet's directory, as far as it can be read, without what is in force.
+/// Read a tablet's list of replaced rowsets, omitting active ones. An unreadable list counts as empty.
 pub(crate) fn read(dir: &Path, meta: &TabletMeta) -> Vec<Replaced> {
     let Ok(bytes) = fs::read(replaced_file(dir)) else { return Vec::new() };
     let mut found: Vec<Replaced> = meta::decode(&bytes).unwrap_or_default();
@@ -77,7 +76,6 @@ pub(crate) fn read(dir: &Path, meta: &TabletMeta) -> Vec<Replaced> {
     found
 }
 
-/// Write the list into a tablet's directory.
 pub(super) fn write(dir: &Path, replaced: &[Replaced]) -> Result<()> {
     let path = replaced_file(dir);
     if replaced.is_empty() {
@@ -85,7 +83,7 @@ pub(super) fn write(dir: &Path, replaced: &[Replaced]) -> Result<()> {
     }
     let tmp = path.with_extension(fsx::TMP_SUFFIX);
     if let Err(error) = fs::write(&tmp, meta::encode(&replaced)?) {
-        // On a full disk what is half written would take room.
+        // Remove the partial file, which would waste space on a full disk.
         let _ = fs::remove_file(&tmp);
         return Err(error).context(|| format!("write {}", tmp.display()));
     }

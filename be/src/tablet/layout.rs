@@ -26,9 +26,9 @@ use std::path::{Path, PathBuf};
 pub const META: &str = "meta";
 /// Name of the list of replaced rowsets.
 pub const REPLACED: &str = "replaced";
-/// Names the file of a tablet that turned out to have other bytes than were written.
+/// Name of the marker file that records which of a tablet's files failed its checksum.
 pub const BAD: &str = "bad";
-/// Ending of a file of rows.
+/// Suffix of a data file.
 pub const ROWS_SUFFIX: &str = coffer_rowset::write::ROWS_SUFFIX;
 
 /// Builds the paths of one data directory.
@@ -75,12 +75,12 @@ impl DirLayout {
         self.set_aside().join(folder.to_string()).join(tablet.to_string())
     }
 
-    /// A file written now and then to see whether the disk still works.
+    /// The file that is written periodically to check that the disk works.
     pub fn probe(&self) -> PathBuf {
         self.root.join("probe")
     }
 
-    /// The clock of the trash.
+    /// The file that stores the trash clock.
     pub fn trash_clock(&self) -> PathBuf {
         self.root.join("trash_clock")
     }
@@ -90,27 +90,27 @@ impl DirLayout {
         [self.data(), self.staging(), self.snapshots(), self.restores(), self.clones(), self.trash()]
     }
 
-    /// Where tablets live.
+    /// The directory of active tablets.
     pub fn data(&self) -> PathBuf {
         self.root.join("data")
     }
 
-    /// One tablet.
+    /// The directory of one tablet.
     pub fn tablet(&self, tablet: u64) -> PathBuf {
         self.data().join(tablet.to_string())
     }
 
-    /// Loads that are not published.
+    /// The directory of unpublished loads.
     pub fn staging(&self) -> PathBuf {
         self.root.join("staging")
     }
 
-    /// One such load.
+    /// The directory of one unpublished load.
     pub fn staged_load(&self, transaction: u64) -> PathBuf {
         self.staging().join(transaction.to_string())
     }
 
-    /// The list of what a load wrote; the load counts as written here once it exists.
+    /// The list of files that a load wrote. The load is complete on this disk once it exists.
     pub fn staged_manifest(&self, transaction: u64) -> PathBuf {
         self.staged_load(transaction).join("manifest")
     }
@@ -120,7 +120,7 @@ impl DirLayout {
         self.staged_load(transaction).join(tablet.to_string())
     }
 
-    /// A file that is only kept open, never named for longer than it takes to remove its name.
+    /// A spool file, which is unlinked right after it is opened.
     pub fn spool(&self, name: &str) -> PathBuf {
         self.root.join(format!("spool-{name}"))
     }
@@ -135,7 +135,7 @@ impl DirLayout {
         self.snapshots().join(job.to_string())
     }
 
-    /// Restored tablets of all jobs, not in force yet.
+    /// Restored tablets of all jobs that are not active yet.
     pub fn restores(&self) -> PathBuf {
         self.root.join("restore")
     }
@@ -150,28 +150,28 @@ impl DirLayout {
         self.restore_job(job).join(tablet.to_string())
     }
 
-    /// Copies of other backends' replicas, not in force yet.
+    /// Copies of other backends' replicas that are not active yet.
     pub fn clones(&self) -> PathBuf {
         self.root.join("clone")
     }
 
-    /// One such copy.
+    /// The directory of one cloned replica.
     pub fn clone_tablet(&self, tablet: u64) -> PathBuf {
         self.clones().join(tablet.to_string())
     }
 
-    /// Dropped tablets.
+    /// The directory of dropped tablets.
     pub fn trash(&self) -> PathBuf {
         self.root.join("trash")
     }
 
-    /// A tablet dropped at a time of the trash's clock.
+    /// The trash entry of a tablet dropped at `time_ms` on the trash clock.
     pub fn trashed(&self, time_ms: u64, tablet: u64) -> PathBuf {
         self.trash().join(format!("{time_ms}-{tablet}"))
     }
 }
 
-/// The meta file in a tablet's directory, wherever that is.
+/// The meta file in `tablet_dir`.
 pub fn meta_file(tablet_dir: &Path) -> PathBuf {
     tablet_dir.join(META)
 }
@@ -181,12 +181,12 @@ pub fn replaced_file(tablet_dir: &Path) -> PathBuf {
     tablet_dir.join(REPLACED)
 }
 
-/// A directory name that is an id.
+/// Parse a directory name as an id.
 pub fn parse_id(name: &OsStr) -> Option<u64> {
     name.to_str().and_then(|name| name.parse().ok())
 }
 
-/// Time and tablet of a name in the trash.
+/// Parse a trash entry's name into its drop time and tablet id.
 pub fn parse_trashed(name: &OsStr) -> Option<(u64, u64)> {
     let (time, tablet) = name.to_str()?.split_once('-')?;
     Some((time.parse().ok()?, tablet.parse().ok()?))

@@ -1,11 +1,11 @@
-//! What a tablet is: ids, schema, version, and the rowsets that make up its rows.
+//! A tablet's metadata: ids, schema, version and rowsets.
 //!
-//! Versions: a tablet begins empty at version 1; the load that makes version v adds one rowset `[v, v]`, or widens the
-//! empty rowset at the end when it brought no rows here. Rowsets cover 2 to `version` without a gap, in order.
+//! A tablet starts empty at version 1. The load that creates version v adds one rowset `[v, v]`, or extends a trailing
+//! empty rowset if it has no rows for this tablet. Rowsets cover versions 2 to `version` in order, without gaps.
 //!
-//! At rest: 8 bytes magic, format number, length and CRC32C of what follows (each 4 bytes little endian), then JSON.
-//! A file that does not check out is Corrupt; one of a newer format is refused by name. The file is only ever replaced
-//! as a whole, so a crash leaves the old content or the new.
+//! File format: 8 magic bytes; the format number, body length and body CRC32C (4 bytes each, little endian); then the
+//! JSON body. A failed check is `Corrupt`, and a newer format is rejected with its number. The file is replaced
+//! atomically, so a crash leaves either the old or the new content.
 
 use crate::tablet::provenance::Provenance;
 pub use coffer_rowset::{DataFile, Deletion, Rowset};
@@ -21,25 +21,25 @@ const MAGIC: &[u8; 8] = b"COFFERTM";
 const FORMAT: u32 = 1;
 const HEADER_BYTES: usize = 20;
 
-/// The version of a tablet that nothing was loaded into.
+/// The version of a tablet that was never loaded.
 pub const FIRST_VERSION: u64 = 1;
 
-/// A tablet's description.
+/// A tablet's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TabletMeta {
-    /// This tablet.
+    /// The tablet id.
     pub tablet_id: u64,
-    /// Its table.
+    /// The table id.
     pub table_id: u64,
-    /// Its partition.
+    /// The partition id.
     pub partition_id: u64,
-    /// Columns of its rows.
+    /// The schema of the tablet's rows.
     pub schema: Schema,
-    /// Everything up to this version is here.
+    /// The tablet has all versions up to and including this one.
     pub version: u64,
-    /// Rows, by version; no gap from 2 to `version`.
+    /// The rowsets in version order, covering 2 to `version` without gaps.
     pub rowsets: Vec<Rowset>,
-    /// Which rows of older rowsets are gone, by version.
+    /// The DELETE predicates that apply to older rowsets, in version order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub deletes: Vec<Deletion>,
     /// Versions that compaction does not merge with later ones. Advisory: losing them only makes a backup larger.
@@ -48,7 +48,7 @@ pub struct TabletMeta {
     /// Set if a restore made the tablet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provenance: Option<Box<Provenance>>,
-    /// The recovery epochs that issued its versions, each with its first version, as the leader sent them with the last publish.
+    /// The recovery epochs that issued the tablet's versions, each with its first version, as of the last publish.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lineage: Vec<(u64, u64)>,
 }
@@ -85,7 +85,7 @@ impl TabletMeta {
         self.rowsets.iter().flat_map(|rowset| &rowset.files)
     }
 
-    /// The tablet one version later, with these files.
+    /// The meta of the next version, which adds `files`.
     pub fn next(&self, files: Vec<DataFile>) -> TabletMeta {
         let mut next = self.clone();
         next.version += 1;
@@ -99,13 +99,13 @@ impl TabletMeta {
         next
     }
 
-    /// The tablet one version later, without the rows that match.
+    /// The meta of the next version, which deletes the rows that match `predicate`.
     pub fn without(&self, predicate: Predicate) -> TabletMeta {
         self.replacing(predicate, Vec::new())
     }
 
-    /// The tablet one version later, with these files in place of the rows that match. [`Predicate::ALL`] replaces the
-    /// rowsets themselves, as a compaction up to the new version would.
+    /// The meta of the next version, in which `files` replace the rows that match `predicate`. [`Predicate::ALL`]
+    /// replaces the rowsets themselves, as a compaction up to the new version would.
     pub fn replacing(&self, predicate: Predicate, files: Vec<DataFile>) -> TabletMeta {
         if predicate == Predicate::ALL {
             let (version, rows) = (self.version + 1, files.iter().map(|file| file.rows).sum());
@@ -117,7 +117,7 @@ impl TabletMeta {
         next
     }
 
-    /// Whether a rowset has rows that a DELETE may have taken.
+    /// Whether a later DELETE may have removed rows from `rowset`.
     pub fn is_reduced(&self, rowset: &Rowset) -> bool {
         !rowset.files.is_empty() && self.deletes.iter().any(|delete| delete.version > rowset.to)
     }
@@ -127,8 +127,8 @@ impl TabletMeta {
         self.at_with(version, &[], |_| true)
     }
 
-    /// The same, also from rowsets that those in force replaced, and only from rowsets that `may` accepts; those without
-    /// files are always accepted. Of several ways the one with the fewest rowsets.
+    /// Like [`TabletMeta::at`], but may also use the `replaced` rowsets, and uses only rowsets that `may` accepts or
+    /// that have no files. Picks the combination with the fewest rowsets.
     pub fn at_with(&self, version: u64, replaced: &[Rowset], may: impl Fn(&Rowset) -> bool) -> Result<TabletMeta> {
         if version > self.version {
             return Err(Error::conflict(format!(
@@ -142,7 +142,7 @@ impl TabletMeta {
         };
         let mut usable: Vec<&Rowset> = self.rowsets.iter().chain(replaced).filter(fits).collect();
         usable.sort_by_key(|rowset| rowset.from);
-        // For each version that all before it lead to: in how many rowsets, and which is the last.
+        // For each reachable version: the fewest rowsets that cover it, and the last of them.
         let mut ways: BTreeMap<u64, (usize, Option<&Rowset>)> = BTreeMap::from([(FIRST_VERSION, (0, None))]);
         for rowset in usable {
             let Some((count, _)) = ways.get(&(rowset.from - 1)).copied() else { continue };
@@ -170,7 +170,7 @@ impl TabletMeta {
         Error::conflict(format!("tablet {} has no version {version} of this form any more{which}", self.tablet_id))
     }
 
-    /// Refuse a description that contradicts itself.
+    /// Check the meta for internal consistency.
     pub fn check(&self) -> Result<()> {
         let mut next = FIRST_VERSION + 1;
         for rowset in &self.rowsets {
@@ -216,7 +216,7 @@ impl TabletMeta {
     }
 }
 
-/// Any description in the checksummed form of a meta file.
+/// Encode any value in the checksummed format of a meta file.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>> {
     let body = serde_json::to_vec(value).map_err(|error| Error::bug(format!("encode meta: {error}")))?;
     let length = u32::try_from(body.len()).map_err(|_| Error::limit("a meta file of 4 GiB or more"))?;
@@ -229,7 +229,6 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Read what [`encode`] made.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     let word = |from: usize| bytes.get(from..from + 4).and_then(|word| word.try_into().ok()).map(u32::from_le_bytes);
     let (Some(format), Some(length), Some(sum)) = (word(8), word(12), word(16)) else {
@@ -305,7 +304,7 @@ mod tests {
         merged.check().unwrap();
         assert_eq!(merged.at(4).unwrap_err().kind(), ErrorKind::Conflict);
         assert_eq!(merged.at(5).unwrap(), merged);
-        // As long as what was merged is kept, earlier versions and other forms of the same version can be had.
+        // While the merged rowsets are kept, earlier versions and other layouts of the same version can be read.
         let spans = |found: Result<TabletMeta>| -> Vec<(u64, u64)> {
             found.unwrap().rowsets.iter().map(|rowset| (rowset.from, rowset.to)).collect()
         };

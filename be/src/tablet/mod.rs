@@ -1,4 +1,4 @@
-//! Tablets at rest: paths, descriptions, files of rows, and everything that changes them durably.
+//! Tablet storage: paths, metadata, data files and all durable changes to them.
 
 pub(crate) mod convert;
 mod copies;

@@ -1,8 +1,8 @@
 //! Opens the files of a registered tablet for reading.
 //!
-//! A file is compared with its checksum before it is read for the first time, and now and then later. When reading fails,
-//! it is compared once more: only when it is gone or its checksum differs is the tablet bad. A disk or memory that fails
-//! for a moment fails this read alone.
+//! A file's checksum is verified before the first read, and periodically afterwards. After a read error it is verified
+//! again, and the tablet is marked bad only if the file is missing or its checksum differs. A transient disk or memory
+//! error fails only that read.
 
 use crate::tablet::store::TabletStore;
 use crate::tablet::tablet::Pin;
@@ -11,7 +11,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use std::fs::File;
 use std::sync::Arc;
 
-/// A registered tablet. The pin keeps its files.
+/// A registered tablet whose files are pinned.
 #[derive(Debug)]
 pub(crate) struct Pinned {
     store: Arc<TabletStore>,
@@ -29,8 +29,8 @@ impl Origin for Pinned {
         self.pin.tablet().open_verified(file)
     }
 
-    /// A file that is gone or has other bytes than were written makes its tablet bad, unless the tablet was dropped or the
-    /// file replaced meanwhile.
+    /// Handle a read error. A missing or corrupt file marks its tablet bad, unless the tablet was dropped or the file
+    /// replaced in the meantime.
     fn failed(&self, file: &DataFile, error: Error) -> Error {
         let Pinned { store, pin } = self;
         let tablet = pin.tablet();

@@ -1,17 +1,18 @@
-//! What a restored tablet remembers of its snapshot, so that a later restore can reuse rowsets that were compacted since.
+//! Records the snapshot that a tablet was restored from, so that a later restore can reuse rowsets that were compacted
+//! since.
 
 use serde::{Deserialize, Serialize};
 
 /// The snapshot's tablet that a tablet was restored from. Advisory: losing it only makes a restore download more.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Provenance {
-    /// The leader's name for the source tablet.
+    /// The key by which the leader identifies the source tablet.
     pub(crate) source_key: Option<u64>,
-    /// Up to this version, the tablet has the rows that `pieces` describe. 0 if they describe nothing.
+    /// The last version that `pieces` describe; 0 if there are no pieces.
     pub(crate) version: u64,
     /// The snapshot's rowsets with files and its DELETEs, sorted.
     pub(crate) pieces: Vec<Piece>,
-    /// Bytes by source, so that a repeated task gives the same result.
+    /// Bytes restored from each source, kept so that a retried task reports the same result.
     pub(crate) downloaded: u64,
     pub(crate) peer_copied: u64,
     pub(crate) reused: u64,
@@ -22,7 +23,7 @@ pub struct Provenance {
 pub(crate) struct Piece {
     pub(crate) from: u64,
     pub(crate) to: u64,
-    /// 128 bits of a BLAKE3 over the hashes of the files, or over the conditions.
+    /// 128 bits of a BLAKE3 hash of the rowset's file hashes, or of the DELETE's conditions.
     digest: u128,
 }
 
@@ -34,14 +35,14 @@ impl Piece {
 }
 
 impl Provenance {
-    /// Whether both describe these versions, and with the same pieces.
+    /// Whether both provenances cover versions `from..=to` with the same pieces.
     pub(crate) fn agrees(&self, other: &Provenance, from: u64, to: u64) -> bool {
         let overlaps = |piece: &&Piece| piece.from <= to && from <= piece.to;
         to <= self.version.min(other.version)
             && self.pieces.iter().filter(overlaps).eq(other.pieces.iter().filter(overlaps))
     }
 
-    /// The rowsets no longer correspond to the pieces.
+    /// Clear the pieces, once the rowsets no longer correspond to them.
     pub(crate) fn forget_pieces(&mut self) {
         (self.version, self.pieces) = (0, Vec::new());
     }

@@ -1,9 +1,9 @@
-//! Publishing: staged rows become part of their tablets, each tablet exactly one version further.
+//! Publishes a load: staged rows become part of their tablets, and each tablet advances by exactly one version.
 //!
-//! Per disk: link the staged files into the tablets (copy those that are on another disk), write all new metas under temporary names, sync once, rename the
-//! metas, sync again; only then do readers see the new version and is anybody told. The staged files stay until that is
-//! done, so a crash at any point leaves each tablet at the old or the new version, and the same publish again brings
-//! the rest. Links without a meta that names them are removed when the store is opened.
+//! Per disk: link the staged files into the tablets (or copy them from another disk), write the new metas under
+//! temporary names, sync, rename the metas and sync again. Only then is the new version readable and acknowledged. The
+//! staged files stay until then, so a crash leaves each tablet at the old or the new version, and repeating the publish
+//! completes it. Links that no meta lists are removed when the store opens.
 
 use crate::sync;
 use crate::tablet::disk::Disk;
@@ -19,16 +19,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What to publish.
+/// A request to publish one load.
 #[derive(Debug, Clone)]
 pub struct Publish {
-    /// The load.
+    /// The load's transaction id.
     pub transaction_id: u64,
-    /// Its table.
+    /// The table id.
     pub table_id: u64,
-    /// Columns: tablets that do not exist yet begin with them, others take them when they were changed.
+    /// The table's schema. New tablets start with it, and existing ones adopt it if it is newer.
     pub schema: Schema,
-    /// The older rows that the version removes.
+    /// The predicate of a DELETE or overwrite: matching rows of earlier versions are removed.
     pub delete: Option<Predicate>,
     /// All tablets of the touched partitions that this backend holds.
     pub tablets: Vec<PublishTablet>,
@@ -37,17 +37,17 @@ pub struct Publish {
 /// One tablet and its new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PublishTablet {
-    /// The tablet.
+    /// The tablet id.
     pub tablet_id: u64,
-    /// Its partition.
+    /// The partition id.
     pub partition_id: u64,
-    /// The version the load makes.
+    /// The version that the load creates.
     pub version: u64,
-    /// The load wrote rows for this tablet: a replica without them does not take the version.
+    /// The load wrote rows for this tablet, so a replica that lacks them must reject the version.
     pub rows_expected: bool,
 }
 
-/// What the leader knows about the history of each partition, by its id.
+/// The leader's version history of each partition, by partition id.
 #[derive(Debug, Default)]
 pub(crate) struct Histories {
     /// Compaction boundaries.
@@ -66,13 +66,13 @@ struct Step {
 }
 
 enum Planned {
-    /// Nothing to do: the version is here.
+    /// Nothing to do: the tablet already has the version.
     Done,
     Step(Arc<Disk>, Box<Step>),
 }
 
 impl TabletStore {
-    /// Publish. Returns the tablets that could not be; all others are durable at their version.
+    /// Publish a load. Returns the tablets that failed; all others are durable at their new version.
     pub fn publish(&self, publish: &Publish) -> Vec<(u64, Error)> {
         self.publish_with(publish, &Histories::default())
     }
@@ -140,7 +140,7 @@ impl TabletStore {
         let disk = match (&tablet, &staged) {
             (Some(tablet), _) => tablet.disk().clone(),
             (None, Some(staged)) => staged.disk.clone(),
-            // A version without rows takes no room.
+            // A version without rows needs no space, so a full disk is acceptable.
             (None, None) => self.disk_for(wanted.tablet_id, 0).or_else(|_| self.roomiest_disk())?,
         };
         let files = staged.map(|staged| bring(&disk, publish.transaction_id, wanted.tablet_id, staged));
@@ -154,7 +154,7 @@ impl TabletStore {
             tablet.forget_deletes(&mut meta, &replaced);
             tablet.begin_replacing(&replaced)?;
         }
-        // Rows that came under new columns must be merged under them.
+        // Rows written with a newer schema must also be merged with it.
         if publish.schema.past.changes > meta.schema.past.changes {
             meta.schema = publish.schema.clone();
         }
@@ -181,16 +181,17 @@ impl TabletStore {
     }
 }
 
-/// Until its first backup, a restored tablet keeps the version that it was restored at, so that restoring that snapshot again
-/// downloads nothing. The current version takes the two firm places, so a key model may still merge across the restored one.
+/// Until its first backup, a restored tablet keeps a boundary at its restored version, so that restoring that snapshot
+/// again downloads nothing. The current version is listed twice to fill `FIRM_BOUNDARIES`, so that compaction of a
+/// UNIQUE or AGGREGATE table may still merge across the restored version.
 fn restore_boundaries(meta: &TabletMeta) -> Vec<u64> {
     let restored =
         meta.provenance.as_ref().map(|provenance| provenance.version).filter(|version| *version > FIRST_VERSION);
     restored.map(|version| vec![version, meta.version, meta.version]).unwrap_or_default()
 }
 
-/// Put the staged files in the tablet's directory: links on the same disk, else copies, which the sync before the meta
-/// is written makes durable too. Two first loads at once may have staged a tablet on two disks.
+/// Put the staged files into the tablet's directory: hard links on the same disk, otherwise copies, which the sync
+/// before the meta rename makes durable. Two concurrent first loads may have staged a tablet on different disks.
 fn bring(disk: &Arc<Disk>, transaction: u64, tablet: u64, staged: StagedTablet) -> Result<Vec<DataFile>> {
     let (from, to) = (staged.disk.layout().staged_tablet(transaction, tablet), disk.layout().tablet(tablet));
     std::fs::create_dir_all(&to).context(|| format!("create {}", to.display()))?;
@@ -206,7 +207,7 @@ fn bring(disk: &Arc<Disk>, transaction: u64, tablet: u64, staged: StagedTablet) 
     Ok(staged.files)
 }
 
-/// Copy a file of known length. What an earlier try left under the name is in no meta and is replaced.
+/// Copy a file of known length. A leftover from an earlier attempt is in no meta and is overwritten.
 fn copy(from: &Path, to: &Path, bytes: u64) -> Result<()> {
     let copied = std::fs::copy(from, to).context(|| format!("copy {} to {}", from.display(), to.display()))?;
     if copied == bytes {

@@ -1,9 +1,9 @@
-//! A replica is replaced by a complete copy of another one.
+//! Replaces a replica with a complete copy of another one.
 //!
-//! The copy is made below `clone/<tablet>-<run>.tmp` and renamed to `clone/<tablet>` when all of it is durable. Then, with
-//! publishing held up, what was there before goes to the trash and the copy to `data/<tablet>`. A crash leaves the old
-//! replica and a `.tmp`, which the next start removes, or a complete copy, which the next start puts in force unless the
-//! old replica is still in its place: then the leader asks again.
+//! The copy is built in `clone/<tablet>-<run>.tmp` and renamed to `clone/<tablet>` once it is durable. Then, under the
+//! publish lock, the old replica moves to the trash and the copy to `data/<tablet>`. After a crash, the next start
+//! removes a `.tmp` directory, and activates a complete copy unless the old replica is still in place; in that case the
+//! leader requests the clone again.
 
 use crate::sync;
 use crate::tablet::disk::Disk;
@@ -18,19 +18,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A copy that is being made. Dropped before [`Replacement::commit`], it removes what it has.
+/// A copy in progress. Dropping it before [`Replacement::commit`] removes its files.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     store: Arc<TabletStore>,
     disk: Arc<Disk>,
     meta: TabletMeta,
     dir: PathBuf,
-    /// Files of the replica that is replaced, by length: most of them are wanted again.
+    /// The old replica's files by length; most of them can be reused.
     old: HashMap<u64, Vec<PathBuf>>,
 }
 
 impl Replacement {
-    /// Begin a copy of what `meta` describes, beside the old replica if that disk works. Blocking.
+    /// Begin a copy of the tablet that `meta` describes, on the old replica's disk if that is usable and has room.
+    /// Blocking.
     pub(crate) fn begin(store: &Arc<TabletStore>, meta: TabletMeta, run: &str) -> Result<Replacement> {
         let id = meta.tablet_id;
         let home = store.disks().iter().find(|disk| disk.usable() && disk.layout().tablet(id).is_dir());
@@ -44,12 +45,11 @@ impl Replacement {
         Ok(Replacement { store: store.clone(), disk, meta, dir, old })
     }
 
-    /// Where a file goes.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
 
-    /// Take a file from the old replica if that has one with the same bytes, whatever its name. Blocking.
+    /// Link an identical file of the old replica, whatever its name. Returns whether there was one. Blocking.
     pub(crate) fn reuse(&self, file: &crate::tablet::DataFile) -> Result<bool> {
         for candidate in self.old.get(&file.bytes).into_iter().flatten() {
             if hash_file(candidate).is_ok_and(|hash| hash == file.blake3) {
@@ -60,12 +60,12 @@ impl Replacement {
         Ok(false)
     }
 
-    /// All files are there: put the copy in force. Blocking.
+    /// Activate the copy once all its files are present. Blocking.
     pub(crate) fn commit(self) -> Result<()> {
         let (layout, id) = (self.disk.layout(), self.meta.tablet_id);
         let meta = meta_file(&self.dir);
         fs::write(&meta, self.meta.encode()?).context(|| format!("write {}", meta.display()))?;
-        // The bytes before the lock, so that loads wait only for names.
+        // Sync the data before taking the lock, so that loads wait only for the renames.
         fsx::sync_filesystem(self.disk.root())?;
         let store = self.store.clone();
         let _no_publish = sync::lock(store.publishing());
@@ -95,7 +95,7 @@ impl Replacement {
 
 impl Drop for Replacement {
     fn drop(&mut self) {
-        // After a commit it has another name.
+        // After a commit the directory has been renamed, so this removes nothing.
         if let Err(error) = fsx::remove(&self.dir) {
             tracing::warn!(%error, "an unfinished copy stays until the next start");
         }
@@ -103,8 +103,8 @@ impl Drop for Replacement {
 }
 
 impl TabletStore {
-    /// Every copy of a tablet into the trash. One on a disk that does not work stays there; when it comes back it is older
-    /// than what is served.
+    /// Move every copy of a tablet to the trash. A copy on a failed disk stays; when the disk recovers, it is older
+    /// than the served one.
     fn copies_to_trash(&self, id: u64, needed: &Arc<Disk>) -> Result<()> {
         for disk in self.usable_disks() {
             if !disk.layout().tablet(id).exists() {
@@ -130,7 +130,7 @@ fn files_by_length(dir: &Path) -> HashMap<u64, Vec<PathBuf>> {
     files
 }
 
-/// Refuse a description that is not of the wanted tablet and version.
+/// Reject a meta that does not have the expected ids and version.
 pub(crate) fn check_description(
     meta: &TabletMeta,
     (tablet, table, partition): (u64, u64, u64),
@@ -164,7 +164,7 @@ mod tests {
         TabletStore::open(&[dir.to_owned()]).unwrap()
     }
 
-    /// A replica of tablet 7 with these files, put there as a repair does.
+    /// Install a replica of tablet 7 with these files, as a repair would.
     fn put(store: &Arc<TabletStore>, files: &[(&str, &[u8])]) -> TabletMeta {
         let metas = files.iter().map(|(name, bytes)| file(name, bytes));
         let meta = metas.fold(TabletMeta::empty(7, 1, 2, schema()), |meta, file| meta.next(vec![file]));
@@ -190,7 +190,7 @@ mod tests {
         let newer = put(&store, &[("x", b"one"), ("y", b"two!")]);
         assert_eq!(*store.tablet(7).unwrap().meta(), newer);
         assert_eq!((count(dir.path().join("trash")), count(dir.path().join("clone"))), (1, 0));
-        // An older one changes nothing.
+        // An older copy changes nothing.
         put(&store, &[("z", b"one")]);
         assert_eq!((store.tablet(7).unwrap().meta().version, count(dir.path().join("trash"))), (3, 1));
         drop(store);
@@ -224,14 +224,14 @@ mod tests {
         let meta = put(&store, &[("a", b"one")]);
         let layout = store.disks()[0].layout().clone();
         drop(store);
-        // Between the two renames: the old one is in the trash, the copy is whole.
+        // A crash between the two renames: the old replica is in the trash and the copy is complete.
         fs::rename(layout.tablet(7), layout.clone_tablet(7)).unwrap();
         fs::create_dir(layout.clones().join("8-r.tmp")).unwrap();
         let store = open(dir.path());
         assert_eq!(*store.tablet(7).unwrap().meta(), meta);
         assert_eq!(count(layout.clones()), 0);
         drop(store);
-        // Before the first: the old one is in its place.
+        // A crash before the first rename: the old replica is still in place.
         fs::create_dir(layout.clone_tablet(7)).unwrap();
         fs::write(meta_file(&layout.clone_tablet(7)), meta.next(vec![]).encode().unwrap()).unwrap();
         let store = open(dir.path());

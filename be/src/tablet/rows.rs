@@ -1,9 +1,8 @@
-//! What a scan needs to know about a tablet's rowsets. `coffer_rowset::rows` reads them, and explains the ranges.
+//! Rowset helpers for scans. `coffer_rowset::rows` reads the rowsets and explains the version ranges.
 
 use crate::tablet::meta::{Rowset, TabletMeta};
 use coffer_rowset::rows::Range;
 
-/// Whether a rowset may be part of a read that names these ranges.
 pub(crate) fn within(ranges: &[Range], rowset: &Rowset) -> bool {
     ranges.iter().any(|(from, to)| *from <= rowset.from && rowset.to <= *to)
 }
@@ -14,7 +13,7 @@ pub(crate) fn ranges(meta: &TabletMeta) -> Vec<Range> {
     full.map(|rowset| (rowset.from, rowset.to)).collect()
 }
 
-/// Whether the counts of the meta are those of the rows that a read gives.
+/// Whether the row counts in the meta equal the number of rows that a read returns.
 pub(crate) fn counts_are_exact(meta: &TabletMeta) -> bool {
     let one_each = meta.schema.model.is_duplicate() || meta.files().count() <= 1;
     one_each && !meta.rowsets.iter().any(|rowset| meta.is_reduced(rowset))

@@ -1,7 +1,8 @@
-//! Replicas that disagree with recovered metadata. They move to `set_aside/<folder>/<tablet>`, where only the operator deletes
-//! them, and the part that agrees is put back in service as hard links.
+//! Handles replicas that disagree with recovered metadata. They move to `set_aside/<folder>/<tablet>`, where only the
+//! operator deletes them. The versions that agree are put back in service through hard links.
 //!
-//! Each step is a rename. After a crash the tablet is in service, set aside, or both, and the leader plans again from there.
+//! Each step is a rename. After a crash the tablet is in service, set aside, or both, and the leader plans again from
+//! there.
 
 use crate::sync;
 use crate::tablet::disk::{Disk, id_entries};
@@ -20,7 +21,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A tablet that was set aside.
 #[derive(Debug)]
 pub(crate) struct SetAside {
     dir: PathBuf,
@@ -36,7 +36,7 @@ impl SetAside {
         Ok(SetAside { dir, meta, replaced })
     }
 
-    /// The folder and id of each one on a disk.
+    /// The folder and tablet id of each set-aside tablet on a disk.
     pub(crate) fn list(disk: &Disk) -> Result<Vec<(u64, u64)>> {
         let root = disk.layout().set_aside();
         let mut found = Vec::new();
@@ -72,12 +72,13 @@ impl SetAside {
             schema.columns.iter().map(|column| schema.stored_name(&column.name).to_ascii_lowercase()).collect();
         // A later ALTER TABLE could give the stored name of an unknown column to a new one.
         let has_unknown = stored.difference(&wanted).any(|name| !schema.past.retired.contains(name));
-        // A merge after DROP COLUMN leaves the column out, and the file then looks older than the column.
+        // A merge after DROP COLUMN omits the column, so the file would seem to predate that column.
         let has_lost = is_merged && wanted.difference(&stored).any(|name| self.meta.schema.past.retired.contains(name));
         !has_unknown && !has_lost && has_wider_column(&origin, file, schema).is_ok_and(|is_wider| !is_wider)
     }
 
-    /// A failure must not keep the tablet out of service; its files are all in the copy anyway.
+    /// Write the rows after `version` to `extra/`. A failure is only logged: it must not keep the tablet out of
+    /// service, and the set-aside copy still has all files.
     fn write_extra(&self, version: u64, catalog: Option<&Schema>) {
         let rowsets = [&self.meta.rowsets[..], &self.replaced].concat();
         if let Err(error) = extra::write(&self.dir, &self.meta, &rowsets, version, catalog) {
@@ -98,7 +99,7 @@ pub(crate) struct Reinstatement {
 }
 
 impl TabletStore {
-    /// From now on, a data directory that returns from an earlier epoch stays out of service.
+    /// From now on, a recovered data directory with an older epoch stays out of service.
     pub(crate) fn require_epoch(&self, epoch: u64) {
         self.epoch.fetch_max(epoch, Ordering::Relaxed);
     }
@@ -152,7 +153,7 @@ impl TabletStore {
         fsx::sync_filesystem(disk.root())
     }
 
-    /// Puts set-aside tablets back in service. A copy that returns whole is removed, as it has nothing else to keep.
+    /// Puts set-aside tablets back in service. If a tablet is reinstated in full, its set-aside copy is removed.
     pub(crate) fn reinstate(&self, disk: &Arc<Disk>, wanted: &[Reinstatement]) -> Result<()> {
         let (mut built, mut whole) = (Vec::new(), Vec::new());
         for Reinstatement { copy, version, schema } in wanted {
@@ -178,7 +179,7 @@ impl TabletStore {
     }
 }
 
-/// If the epoch's folder has that tablet already, the next number is used.
+/// Move `dir` to a set-aside folder. If `folder` already has that tablet, the next free number is used.
 fn move_aside(disk: &Disk, dir: &Path, mut folder: u64, tablet: u64) -> Result<()> {
     let layout = disk.layout();
     while layout.set_aside_tablet(folder, tablet).exists() {
@@ -204,7 +205,7 @@ mod tests {
     const EPOCH: u64 = 500;
     const TABLET: u64 = 7;
 
-    /// One row per version up to 4, set aside.
+    /// A store with a set-aside tablet that has one row per version up to 4.
     fn ahead(root: &Path) -> Arc<TabletStore> {
         let store = TabletStore::open(&[root.to_owned()]).unwrap();
         (2..=4).for_each(|version| load(&store, (TABLET, version), &schema(), &[batch(&[version as i32])]));
@@ -226,7 +227,7 @@ mod tests {
     fn a_replica_returns_at_the_recovered_version_and_its_later_files_are_kept() {
         let dir = tempfile::tempdir().unwrap();
         let copy = set_aside(&ahead(dir.path()));
-        // A restart between the two steps, and each of them twice.
+        // Restart between the two steps, and run each step twice.
         let store = TabletStore::open(&[dir.path().to_owned()]).unwrap();
         assert!(store.tablet(TABLET).is_none());
         set_aside(&store);

@@ -1,10 +1,12 @@
-//! Rows of loads that are written but not published.
+//! Staged rows: loads that are written but not yet published.
 //!
-//! A load writes files below `staging/<transaction>/<tablet>/`, on the disk where the tablet is or will be. When all
-//! are written, each disk is synced, gets its `manifest`, and is synced again: from then on the rows survive a crash
-//! and wait for a publish or a discard. A directory without a manifest is what a crash in the middle of a load leaves;
-//! nobody was told that its rows are safe, and opening the store removes it. One whose manifest cannot be read is kept:
-//! its rows are not published, its tablets fail by name, and it goes away when the load is discarded.
+//! A load writes files to `staging/<transaction>/<tablet>/`, on the disk where the tablet is or will be. Then each disk
+//! is synced, gets a `manifest`, and is synced again. From then on the rows survive a crash and await a publish or a
+//! discard.
+//!
+//! A directory without a manifest is left by a crash during a load. Its rows were never acknowledged, so opening the
+//! store removes it. A directory with an unreadable manifest is kept until the load is discarded; publishing its
+//! tablets fails with that reason.
 
 use crate::sync;
 use crate::tablet::disk::{Disk, id_entries};
@@ -16,7 +18,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-/// All loads that are written or being written here.
+/// All loads that are staged or being written on this backend.
 #[derive(Debug, Default)]
 pub(crate) struct Staging {
     state: Mutex<State>,
@@ -38,14 +40,13 @@ struct Broken {
 
 pub(super) type StagedLoad = BTreeMap<u64, StagedTablet>;
 
-/// The files of one tablet in one load.
 #[derive(Debug, Clone)]
 pub(crate) struct StagedTablet {
     pub(crate) disk: Arc<Disk>,
     pub(crate) files: Vec<DataFile>,
 }
 
-/// What a manifest lists: tablets and files on its own disk.
+/// A staging manifest: the tablets and files of a load on one disk.
 #[derive(Debug, Serialize, Deserialize)]
 struct Manifest {
     transaction_id: u64,
@@ -53,7 +54,7 @@ struct Manifest {
 }
 
 impl Staging {
-    /// Read what is staged on a disk and remove what is unfinished.
+    /// Read the staged loads on a disk and remove the unfinished ones.
     pub(crate) fn load(&self, disk: &Arc<Disk>) -> Result<()> {
         for transaction in id_entries(&disk.layout().staging())? {
             let dir = disk.layout().staged_load(transaction);
@@ -88,12 +89,10 @@ impl Staging {
         ids
     }
 
-    /// The files of a tablet in a load.
     pub(crate) fn tablet(&self, transaction: u64, tablet: u64) -> Option<StagedTablet> {
         sync::lock(&self.state).loads.get(&transaction).and_then(|load| load.get(&tablet)).cloned()
     }
 
-    /// Why rows of a tablet that a load wrote are not here.
     pub(crate) fn missing(&self, transaction: u64, tablet: u64) -> Error {
         if transaction == 0 {
             return Error::not_found(format!("tablet {tablet}: a load continued without this backend"));
@@ -105,7 +104,7 @@ impl Staging {
         }
     }
 
-    /// Drop the rows of loads that will not be published. Unavailable while one is being written.
+    /// Discard the rows of loads that will not be published. Fails with `Unavailable` if one is still being written.
     pub(super) fn discard(&self, transactions: &[u64]) -> Result<()> {
         for transaction in transactions {
             if self.is_writing(*transaction) {
@@ -121,14 +120,14 @@ impl Staging {
         Ok(())
     }
 
-    /// Remove what cannot be read of a load that nobody wants any more.
+    /// Remove the directories of a discarded load whose manifests are unreadable.
     fn forget_broken(&self, transaction: u64) {
         let broken = sync::lock(&self.state).broken.remove(&transaction).unwrap_or_default();
         remove_all(&broken.into_iter().map(|broken| broken.dir).collect::<Vec<_>>());
     }
 
-    /// Forget tablets of a load that are published or gone for good, and the load when it has no more. A crash in
-    /// between leaves files that the manifest still lists: they are published again, which changes nothing.
+    /// Remove the staged tablets that were published or discarded, and the load once it has none left. A crash before
+    /// that leaves files that the manifest still lists; publishing them again has no effect.
     pub(crate) fn forget(&self, transaction: u64, tablets: impl IntoIterator<Item = u64>) {
         let mut gone: Vec<PathBuf> = Vec::new();
         let mut state = sync::lock(&self.state);

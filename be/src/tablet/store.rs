@@ -1,10 +1,12 @@
 //! All tablets of this backend, in one or more data directories.
 //!
-//! Opening reads every meta. A tablet whose meta does not check out is *bad*: it is reported, never served, and its
-//! files stay as they are until the leader drops it. Of a tablet that lies in several directories the newest copy is
-//! served, unless another has rows that it does not have (see `copies`). What crashes leave is cleaned here: `*.tmp`, files no meta names,
-//! tablet directories without a meta (creation that did not end; moved to the trash), loads without a manifest, copies of
-//! other replicas that did not end or are complete (see `replace`). Directories that do not work are the business of `disks`.
+//! Opening the store reads every meta. A tablet with an invalid meta is *bad*: it is reported and never served, and its
+//! files stay until the leader drops it. If a tablet is in several directories, the newest copy is served, unless
+//! another has rows that it lacks (see `copies`).
+//!
+//! Opening also cleans up after crashes: `*.tmp`, files that no meta lists, tablet directories without a meta
+//! (interrupted creation; moved to the trash), loads without a manifest, and unfinished or complete clones (see
+//! `replace`). Failed directories are handled in `disks`.
 
 use crate::config::DataDir;
 use crate::sync;
@@ -33,34 +35,34 @@ pub struct TabletStore {
     staging: Staging,
     publishing: Mutex<()>,
     changes: Notify,
-    /// Tablets that got a version since compaction looked.
+    /// Tablets with a new version since compaction last checked.
     grown: Mutex<BTreeSet<u64>>,
     growth: Notify,
-    /// Jobs that own something on data directories that did not work for a while, not yet told.
+    /// Jobs that own data on recovered data directories and have not been reported to the leader yet.
     pub(super) returned_jobs: Mutex<BTreeSet<u64>>,
     /// The recovery epoch of the last leader.
     pub(super) epoch: AtomicU64,
-    /// When the last look at the disks began that a failed task has made; held by the one that is under way.
+    /// When the last disk probe triggered by a failed task began. The lock is held during a probe.
     pub(crate) looking: Arc<tokio::sync::Mutex<Option<Instant>>>,
 }
 
 /// A tablet that is not served.
 #[derive(Debug, Clone)]
 pub struct BadTablet {
-    /// Its directory.
+    /// The tablet's directory.
     pub path: PathBuf,
-    /// Why.
+    /// Why the tablet is bad.
     pub reason: String,
 }
 
 impl TabletStore {
-    /// Directories that may take all that their disks have; see [`TabletStore::open_dirs`].
+    /// Open directories without a capacity limit; see [`TabletStore::open_dirs`].
     pub fn open(roots: &[PathBuf]) -> Result<Arc<TabletStore>> {
         TabletStore::open_dirs(&roots.iter().map(|root| DataDir::from(root.as_path())).collect::<Vec<_>>())
     }
 
-    /// Claim the directories and read what is in them, all at the same time. Those that do not work are left out, unless
-    /// none does. Blocking.
+    /// Lock the directories and read them in parallel. Failed directories are skipped; it is an error if all fail.
+    /// Blocking.
     pub fn open_dirs(dirs: &[DataDir]) -> Result<Arc<TabletStore>> {
         let disks = dirs.iter().map(|dir| Disk::open(dir).map(Arc::new)).collect::<Result<Vec<_>>>()?;
         let store = TabletStore {
@@ -142,7 +144,7 @@ impl TabletStore {
         Ok(Some(Copy { disk: disk.clone(), meta }))
     }
 
-    /// Serve the best copy of a tablet. A copy that does not read well stays where it is until the tablet is dropped.
+    /// Serve the best copy of a tablet. An unreadable copy stays in place until the tablet is dropped.
     fn register_best(&self, id: u64, copies: Vec<Copy>) {
         match choose(copies) {
             None => {}
@@ -167,12 +169,12 @@ impl TabletStore {
         &self.disks
     }
 
-    /// A healthy tablet.
+    /// The tablet with this id, if it is healthy.
     pub fn tablet(&self, id: u64) -> Option<Arc<Tablet>> {
         sync::read(&self.tablets).get(&id).cloned()
     }
 
-    /// A healthy tablet, or why there is none: NotFound or Corrupt.
+    /// The healthy tablet with this id. Fails with `NotFound` if it is missing, or `Corrupt` if it is bad.
     pub fn find(&self, id: u64) -> Result<Arc<Tablet>> {
         if let Some(tablet) = self.tablet(id) {
             return Ok(tablet);
@@ -193,12 +195,12 @@ impl TabletStore {
         sync::read(&self.bad).iter().map(|(id, bad)| (*id, bad.clone())).collect()
     }
 
-    /// Healthy tablets.
+    /// Number of healthy tablets.
     pub fn count(&self) -> usize {
         sync::read(&self.tablets).len()
     }
 
-    /// Stop serving a tablet whose bytes turned out to be wrong; its files stay.
+    /// Stop serving a corrupt tablet; its files are kept.
     pub fn mark_bad(&self, id: u64, reason: &str) {
         if let Some(tablet) = sync::write(&self.tablets).remove(&id) {
             self.set_bad(tablet.disk(), id, reason.to_owned());
@@ -206,19 +208,19 @@ impl TabletStore {
         }
     }
 
-    /// Stop serving a tablet because of one of its files; nothing happens when that was replaced meanwhile.
+    /// Stop serving a tablet because of a corrupt file. Does nothing if that file has been replaced.
     pub(crate) fn mark_file_bad(&self, tablet: &Tablet, file: &str, reason: &str) {
         if tablet.has_file(file) {
             self.mark_bad(tablet.id(), reason);
-            // A restart should not have to find it out again; where this cannot be written, it will.
+            // Persist the marker, so that a restart need not rediscover the damage. Best effort.
             if let Err(error) = std::fs::write(tablet.dir().join(BAD), file) {
                 tracing::warn!(tablet = tablet.id(), %error, "cannot record on disk that a tablet is corrupt");
             }
         }
     }
 
-    /// Compare a file with what was written: gone or with other bytes, it makes its tablet bad and is an error, unless
-    /// the tablet was dropped or the file replaced meanwhile. Blocking.
+    /// Verify a file's checksum. A missing or corrupt file marks its tablet bad and is an error, unless the tablet was
+    /// dropped or the file replaced in the meantime. Blocking.
     pub(crate) fn check_file(&self, tablet: &Arc<Tablet>, file: &DataFile) -> Result<()> {
         let same = |now: Arc<Tablet>| Arc::ptr_eq(&now, tablet) && now.has_file(&file.name);
         let current = || self.tablet(tablet.id()).is_some_and(same);
@@ -227,13 +229,12 @@ impl TabletStore {
                 self.mark_file_bad(tablet, &file.name, error.message());
                 Err(error)
             }
-            // A disk that cannot be read just now is the probe's business.
+            // Other I/O errors are left to the disk probe.
             _ => Ok(()),
         }
     }
 
-    /// Compare the description of a tablet on its disk with the one in force, and write it again when it is another one.
-    /// Whether it was. Blocking.
+    /// Rewrite a tablet's meta file if it differs from the active meta. Returns whether it was rewritten. Blocking.
     pub(crate) fn mend_meta(&self, tablet: &Arc<Tablet>) -> Result<bool> {
         let path = meta_file(&tablet.dir());
         let fault = || match TabletMeta::load(&path) {
@@ -246,13 +247,13 @@ impl TabletStore {
         if fault().is_none() {
             return Ok(false);
         }
-        // It may have been replaced between both looks.
+        // Check again under the publish lock: the meta may have been replaced since the first check.
         let _no_publish = sync::lock(self.publishing());
         let in_force = self.tablet(tablet.id()).is_some_and(|now| Arc::ptr_eq(&now, tablet));
         let Some(fault) = fault().filter(|_| in_force) else { return Ok(false) };
         let good = tablet.meta().encode()?;
         match fault.kind() {
-            // A full disk has room for it where the damaged one is, which nobody can read anyway.
+            // On a full disk, overwrite in place; the damaged meta is unreadable anyway.
             ErrorKind::Corrupt => fsx::write_at_any_cost(&path, &good)?,
             _ => fsx::write_durably(&path, &good)?,
         }
@@ -290,8 +291,8 @@ impl TabletStore {
         &self.staging
     }
 
-    /// Drop the rows of loads that will not be published; unknown ones are fine. Unavailable while one is being written: its
-    /// stream ends soon, and the leader asks again.
+    /// Discard the rows of loads that will not be published; unknown ids are ignored. Fails with `Unavailable` if one
+    /// is still being written: its stream ends soon, and the leader retries.
     pub fn discard(&self, transactions: &[u64]) -> Result<()> {
         self.staging.discard(transactions)
     }
@@ -324,7 +325,7 @@ impl TabletStore {
         Ok(found.map(|(id, _)| id))
     }
 
-    /// Join a cluster, once for good.
+    /// Join a cluster permanently.
     pub fn join_cluster(&self, cluster_id: &str) -> Result<()> {
         if let Some(mine) = self.cluster_id()?.filter(|mine| mine != cluster_id) {
             return Err(Error::conflict(format!(
@@ -346,7 +347,7 @@ impl TabletStore {
         self.usable_disks().try_fold(0, |highest, disk| disk.leader_term().map(|term| term.max(highest)))
     }
 
-    /// Remember a term, durable on every disk that works, at least on one.
+    /// Persist a leader term on every usable disk. Succeeds if at least one write does.
     pub fn set_leader_term(&self, term: u64) -> Result<()> {
         let (kept, failed): (Vec<_>, Vec<_>) =
             self.usable_disks().map(|disk| disk.set_leader_term(term)).partition(Result::is_ok);
@@ -365,20 +366,20 @@ impl TabletStore {
         Ok(jobs.into_iter().collect())
     }
 
-    /// Put restored tablets in force: each directory holds a meta and its files, all of it durable, on `disk`. Tablets
-    /// that are in force already are left as they are. What was moved before an error is in force too.
+    /// Activate restored tablets. Each directory must be on `disk` and hold a durable meta and its files. Tablets that
+    /// are already active are skipped. After an error, the tablets moved so far are active.
     pub fn adopt(&self, disk: &Arc<Disk>, dirs: &[PathBuf]) -> Result<()> {
         let _no_publish = sync::lock(&self.publishing);
         let mut adopted = Vec::new();
         let moved = self.move_in(disk, dirs, &mut adopted);
         let synced = fsx::sync_filesystem(disk.root());
         for tablet in adopted {
-            // An earlier copy may lie on a disk that failed since.
+            // The tablet may be marked bad because an earlier copy is on a failed disk.
             self.take_bad(tablet.id());
             self.register(tablet);
         }
         self.changed();
-        // Nobody counts on them before this has succeeded, and a repeated call syncs again.
+        // The leader does not rely on the tablets until this succeeds, and a retry syncs again.
         synced.and(moved)
     }
 
@@ -403,18 +404,18 @@ impl TabletStore {
         Ok(())
     }
 
-    /// Tablets came, went or changed version.
+    /// Signal that tablets were added, removed or changed version.
     pub(crate) fn changed(&self) {
         self.changes.notify_one();
     }
 
-    /// These tablets got a version.
+    /// Tell compaction that these tablets have a new version.
     pub(crate) fn grew(&self, tablets: impl IntoIterator<Item = u64>) {
         sync::lock(&self.grown).extend(tablets);
         self.growth.notify_one();
     }
 
-    /// The tablets that got a version since the last call; waits until there is one.
+    /// The tablets with a new version since the last call; waits until there is one.
     pub(crate) async fn wait_for_growth(&self) -> BTreeSet<u64> {
         loop {
             let grown = std::mem::take(&mut *sync::lock(&self.grown));
@@ -425,13 +426,14 @@ impl TabletStore {
         }
     }
 
-    /// Wait for the next change; changes while nobody waits are seen by the next wait.
+    /// Wait for the next tablet change. A change that occurs with no waiter wakes the next call.
     pub async fn wait_for_change(&self) {
         self.changes.notified().await;
     }
 }
 
-/// What a crash left of repairs (see `replace`): unfinished copies go, complete ones take their place if it is free.
+/// Clean up clones after a crash (see `replace`): remove unfinished ones, and activate complete ones if the tablet is
+/// absent.
 fn finish_clones(disk: &Disk) -> Result<()> {
     let folder = disk.layout().clones();
     for entry in std::fs::read_dir(&folder).context(|| format!("list {}", folder.display()))? {
@@ -448,7 +450,7 @@ fn finish_clones(disk: &Disk) -> Result<()> {
     Ok(())
 }
 
-/// Whether a file that had other bytes than were written when the process last ran has them still.
+/// If a file that was marked corrupt before the restart is still corrupt, returns the reason.
 fn still_bad(dir: &Path, meta: &TabletMeta) -> Option<String> {
     let name = std::fs::read_to_string(dir.join(BAD)).ok()?;
     let file = meta.files().find(|file| file.name == name)?;
@@ -459,7 +461,8 @@ fn still_bad(dir: &Path, meta: &TabletMeta) -> Option<String> {
     }
 }
 
-/// Remove what a publish or a compaction that did not end left in a tablet's directory, and look that every file is there.
+/// Remove the leftovers of an interrupted publish or compaction from a tablet's directory, and check that no file is
+/// missing.
 fn tidy(dir: &Path, meta: &TabletMeta) -> Result<()> {
     let mut missing: HashSet<&str> = meta.files().map(|file| file.name.as_str()).collect();
     let replaced = history::read(dir, meta);

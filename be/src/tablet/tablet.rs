@@ -1,5 +1,4 @@
-//! A tablet that is in force: its description, replaced as a whole by each publish, and its files: where they are, and who
-//! holds them.
+//! An active tablet: its meta, which each publish replaces as a whole, and the paths and pins of its files.
 
 use crate::sync;
 use crate::tablet::disk::Disk;
@@ -23,31 +22,30 @@ pub(crate) fn hash_file(path: &Path) -> Result<String> {
     hash().context(|| format!("file {}", path.display()))
 }
 
-/// A file that does not have its checksum.
 pub(crate) fn changed_bytes(name: &str) -> Error {
     Error::corrupt(format!("file {name} is corrupt: it does not match its checksum"))
 }
 
-/// A healthy tablet. Files of its description stay until compaction replaces them, then for a while, and as long as they
-/// are pinned (see `history`).
+/// A healthy tablet. Its files stay until compaction replaces them, then for a grace period and as long as they are
+/// pinned (see `history`).
 #[derive(Debug)]
 pub struct Tablet {
     id: u64,
     disk: Arc<Disk>,
     meta: RwLock<Arc<TabletMeta>>,
     history: Mutex<History>,
-    /// Files that were compared with their checksums.
+    /// Files whose checksums were verified, by name.
     verified: Mutex<HashMap<String, Verified>>,
 }
 
-/// When a file was compared with its checksum, and what it was like.
+/// When a file's checksum was verified, and its modification time then.
 #[derive(Debug, Clone, Copy)]
 struct Verified {
     at: Instant,
     modified: Option<SystemTime>,
 }
 
-/// A file that was compared with its checksum is read for so long before it is compared again.
+/// How long a verified checksum is trusted before the file is verified again.
 const VERIFIED_FOR: Duration = Duration::from_secs(600);
 
 impl Tablet {
@@ -55,7 +53,7 @@ impl Tablet {
         Tablet::with_history(disk, meta, History::default())
     }
 
-    /// A tablet that was here before the process began.
+    /// Reopen a tablet that was on disk at startup, with its replaced rowsets.
     pub(crate) fn reopened(disk: Arc<Disk>, meta: TabletMeta) -> Tablet {
         let replaced = history::read(&disk.layout().tablet(meta.tablet_id), &meta);
         Tablet::with_history(disk, meta, History::new(replaced))
@@ -66,28 +64,28 @@ impl Tablet {
         Tablet { id, disk, meta, history: Mutex::new(history), verified: Mutex::default() }
     }
 
-    /// Its id.
+    /// The tablet id.
     pub fn id(&self) -> u64 {
         self.id
     }
 
-    /// The data directory it lies in.
+    /// The data directory that holds the tablet.
     pub fn disk(&self) -> &Arc<Disk> {
         &self.disk
     }
 
-    /// Its directory.
+    /// The tablet's directory.
     pub fn dir(&self) -> PathBuf {
         self.disk.layout().tablet(self.id)
     }
 
-    /// The path of one of its files.
+    /// The path of one of the tablet's files.
     pub fn file_path(&self, name: &str) -> PathBuf {
         self.dir().join(name)
     }
 
-    /// Whether a file has the bytes that were written: NotFound or Corrupt when not, any other error when it cannot be
-    /// told. Blocking.
+    /// Verify a file's checksum. `NotFound` or `Corrupt` means that it is missing or damaged; other errors are
+    /// inconclusive. Blocking.
     pub fn verify(&self, file: &DataFile) -> Result<()> {
         if hash_file(&self.file_path(&file.name))? == file.blake3 {
             return Ok(());
@@ -95,8 +93,8 @@ impl Tablet {
         Err(changed_bytes(&file.name))
     }
 
-    /// Open a file for reading. One that nobody compared with its checksum lately, or that was touched since, is compared
-    /// first: the format of the file does not notice every changed bit. Errors as of [`Tablet::verify`]. Blocking.
+    /// Open a file for reading. Its checksum is verified first unless that was done recently and the file is
+    /// unmodified, because Parquet does not detect every flipped bit. Fails like [`Tablet::verify`]. Blocking.
     pub fn open_verified(&self, file: &DataFile) -> Result<File> {
         let (opened, verified) = self.open_unverified(file)?;
         if !verified {
@@ -107,7 +105,7 @@ impl Tablet {
         Ok(opened)
     }
 
-    /// Open a file for a look at its end, and whether it was compared with its checksum lately. Blocking.
+    /// Open a file without verifying it, to read its footer. Also returns whether it was verified recently. Blocking.
     pub(crate) fn open_unverified(&self, file: &DataFile) -> Result<(File, bool)> {
         let path = self.file_path(&file.name);
         let open = || -> Result<(File, Option<SystemTime>)> {
@@ -121,12 +119,12 @@ impl Tablet {
         Ok((opened, verified))
     }
 
-    /// The description in force.
+    /// The current meta.
     pub fn meta(&self) -> Arc<TabletMeta> {
         sync::read(&self.meta).clone()
     }
 
-    /// Conflict when the tablet is not of this table and partition: somebody else's rows bear the id.
+    /// Fails with `Conflict` if the tablet with this id belongs to another table or partition.
     pub(crate) fn check_owner(&self, table: u64, partition: u64) -> Result<()> {
         let meta = self.meta();
         if (meta.table_id, meta.partition_id) == (table, partition) {
@@ -141,13 +139,13 @@ impl Tablet {
         )))
     }
 
-    /// Put a description in force that is already durable.
+    /// Make `meta` current. It must already be durable.
     pub(crate) fn replace(&self, meta: TabletMeta) {
         *sync::write(&self.meta) = Arc::new(meta);
     }
 }
 
-/// Files that somebody reads: they stay until this is dropped.
+/// A guard that keeps a reader's files from being removed.
 #[derive(Debug)]
 pub(crate) struct Pin {
     tablet: Arc<Tablet>,
@@ -167,8 +165,8 @@ impl Drop for Pin {
 }
 
 impl Tablet {
-    /// The tablet at exactly `version`, of rowsets that `may` accepts, and its files held. Conflict when the tablet is
-    /// behind, or the version was merged away.
+    /// The meta at exactly `version`, from rowsets that `may` accepts, with its files pinned. Fails with `Conflict` if
+    /// the tablet is behind or compaction merged the version away.
     pub(crate) fn pinned(self: &Arc<Self>, version: u64, may: impl Fn(&Rowset) -> bool) -> Result<(TabletMeta, Pin)> {
         let mut history = sync::lock(&self.history);
         let meta = self.meta().at_with(version, &history.rowsets(), may)?;
@@ -176,7 +174,7 @@ impl Tablet {
         Ok((meta, Pin { tablet: Arc::clone(self), files }))
     }
 
-    /// The description in force, and its files held.
+    /// The current meta, with its files pinned.
     pub(crate) fn hold(self: &Arc<Self>) -> (TabletMeta, Pin) {
         let mut history = sync::lock(&self.history);
         let meta = (*self.meta()).clone();
@@ -189,19 +187,18 @@ impl Tablet {
         sync::lock(&self.history).rowsets()
     }
 
-    /// A file of the tablet, also of a replaced rowset.
+    /// Find a file by name, in the current or the replaced rowsets.
     pub(crate) fn find_file(&self, name: &str) -> Option<DataFile> {
         let history = sync::lock(&self.history);
         let mut old = history.replaced.iter().flat_map(|replaced| &replaced.rowset.files);
         self.meta().files().find(|file| file.name == name).or_else(|| old.find(|file| file.name == name)).cloned()
     }
 
-    /// Whether a file is in force.
     pub(crate) fn has_file(&self, name: &str) -> bool {
         self.meta().files().any(|file| file.name == name)
     }
 
-    /// Leave out DELETEs that no rowset is older than, of those in `meta`, those about to be replaced, and those kept.
+    /// Remove the DELETEs that no longer apply to any rowset in `meta`, in `replaced` or in the retained history.
     pub(crate) fn forget_deletes(&self, meta: &mut TabletMeta, replaced: &[Rowset]) {
         let history = sync::lock(&self.history);
         let kept = history.replaced.iter().map(|replaced| &replaced.rowset);
@@ -210,7 +207,7 @@ impl Tablet {
         meta.deletes.retain(|delete| delete.version > oldest);
     }
 
-    /// Note that these rowsets are being replaced; before the meta that does it.
+    /// Record on disk that these rowsets are being replaced. Call this before writing the new meta.
     pub(crate) fn begin_replacing(&self, rowsets: &[Rowset]) -> Result<()> {
         let mut all = sync::lock(&self.history).replaced.clone();
         let since_ms = self.disk().trash_now();
@@ -218,7 +215,7 @@ impl Tablet {
         history::write(&self.dir(), &all)
     }
 
-    /// A durable meta replaces these rowsets.
+    /// Switch to the durable `meta` and move the `rowsets` that it replaces to the history.
     pub(crate) fn finish_replacing(&self, rowsets: Vec<Rowset>, meta: TabletMeta) {
         let since_ms = self.disk().trash_now();
         let mut history = sync::lock(&self.history);
@@ -226,13 +223,13 @@ impl Tablet {
         self.replace(meta);
     }
 
-    /// Remove what was replaced at least `keep` ago and is read by nobody. Returns how many rowsets went. Nobody may replace
-    /// rowsets meanwhile.
+    /// Remove unpinned rowsets that were replaced at least `keep` ago, and return their number. The caller must prevent
+    /// concurrent rowset replacement.
     pub(crate) fn forget_replaced(&self, keep: Duration) -> Result<usize> {
         let now = self.disk().trash_now();
         let mut history = sync::lock(&self.history);
         let held = |replaced: &Replaced| {
-            // A time of the future is that of a clock that was lost.
+            // A timestamp in the future means that the trash clock was lost; treat the entry as expired.
             let young = replaced.since_ms <= now && now - replaced.since_ms < keep.as_millis() as u64;
             young || history.is_pinned(&replaced.rowset)
         };
@@ -250,7 +247,6 @@ impl Tablet {
         Ok(gone.len())
     }
 
-    /// Whether anything replaced is kept.
     pub(crate) fn has_replaced(&self) -> bool {
         !sync::lock(&self.history).replaced.is_empty()
     }

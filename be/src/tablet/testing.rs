@@ -33,7 +33,7 @@ pub(crate) fn batch(ids: &[i32]) -> RecordBatch {
     .unwrap()
 }
 
-/// A load that makes this version of a tablet.
+/// Publish a load that creates this version of a tablet.
 pub(crate) fn load(
     store: &Arc<TabletStore>,
     (tablet_id, version): (u64, u64),
@@ -43,7 +43,7 @@ pub(crate) fn load(
     load_replacing(store, (tablet_id, version), schema, batches, None);
 }
 
-/// A load that also removes older rows.
+/// Like [`load`], but also removes the older rows that match `delete`.
 pub(crate) fn load_replacing(
     store: &Arc<TabletStore>,
     (tablet_id, version): (u64, u64),
@@ -61,7 +61,7 @@ pub(crate) fn load_replacing(
     assert!(store.publish(&publish).is_empty());
 }
 
-/// A DELETE that makes this version of a tablet.
+/// Publish a DELETE that creates this version of a tablet.
 pub(crate) fn delete(
     store: &Arc<TabletStore>,
     (tablet_id, version): (u64, u64),

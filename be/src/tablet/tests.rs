@@ -1,4 +1,4 @@
-//! The store as a whole: loads, publishes, drops, and what crashes leave.
+//! Tests of the whole store: loads, publishes, drops and crash recovery.
 
 use super::testing::{batch, schema};
 use super::*;
@@ -67,7 +67,7 @@ fn staged_rows_survive_a_restart_and_unfinished_ones_do_not() {
     let mut writer = LoadWriter::begin(&store, 101).unwrap();
     writer.dir(7).unwrap();
     std::mem::forget(writer);
-    // The forgotten writer holds the store and so the lock; a new process would not find it locked.
+    // The leaked writer holds the store and thus the lock; after a real crash the lock would be free.
     std::fs::remove_file(dir.path().join("lock")).unwrap();
     let again = open(dir.path());
     assert_eq!(again.staged_transactions(), [100]);
@@ -132,14 +132,14 @@ fn what_a_load_that_went_on_without_this_backend_left_is_not_published() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     stage(&store, 100, 7, &[1, 2]);
-    // As the leader asks whom it knows to have missed a load.
+    // The leader sends transaction 0 to a backend that it knows missed the load.
     let mut wanted = publish(0, &[(7, 2), (8, 2)]);
     wanted.tablets[0].rows_expected = true;
     let failures = store.publish(&wanted);
     assert_eq!((failures.len(), failures[0].0, failures[0].1.kind()), (1, 7, ErrorKind::NotFound));
     assert!(failures[0].1.message().contains("continued without this backend"));
     assert_eq!(state(&store, 8), (2, 0), "it had no share in the rows");
-    // A copy of another replica has the version.
+    // The publish succeeds once the replica has the version, as it would after a clone.
     stage(&store, 101, 7, &[1, 2, 3]);
     assert!(store.publish(&publish(101, &[(7, 2)])).is_empty());
     assert!(store.publish(&wanted).is_empty());
@@ -154,7 +154,8 @@ fn a_crash_between_link_and_meta_is_repaired_by_publishing_again() {
     assert!(store.publish(&publish(100, &[(7, 2)])).is_empty());
     stage(&store, 101, 7, &[3]);
     drop(store);
-    // What a kill leaves: the new file linked, a temporary meta, the old meta in force; and a tablet without a meta.
+    // Simulate a kill: the new file is linked, the new meta still has its temporary name, and another tablet has no
+    // meta.
     let staged = std::fs::read_dir(dir.path().join("staging/101/7")).unwrap().next().unwrap().unwrap();
     let linked = dir.path().join("data/7").join(staged.file_name());
     std::fs::hard_link(staged.path(), &linked).unwrap();
@@ -183,7 +184,7 @@ fn a_publish_that_finds_the_disk_full_leaves_the_old_version_and_is_done_later()
     );
     assert_eq!((state(&store, 7), store.count(), store.staged_transactions()), ((2, 2), 1, vec![101]));
     assert!(std::fs::symlink_metadata(dir.path().join("data/7/meta.tmp")).is_err());
-    // A kill now finds the old version, and the rows still staged.
+    // After a crash at this point, the tablet has the old version and the rows are still staged.
     drop(store);
     let store = open(dir.path());
     assert_eq!((state(&store, 7), store.bad_tablets().len()), ((2, 2), 0));
@@ -249,7 +250,7 @@ fn restored_tablets_come_in_force_once() {
     assert!(store.adopt(&disk, &[disk.layout().restore_tablet(5, 71)]).is_err());
 }
 
-/// Rows published in one directory, with the same tablet published again without them in another.
+/// A store with two copies of a tablet: the first directory has its rows, and `second` fills the other.
 fn two_copies(dirs: &[std::path::PathBuf; 2], second: impl FnOnce(&Arc<TabletStore>)) -> Arc<TabletStore> {
     let store = open(&dirs[0]);
     stage(&store, 100, 7, &[1, 2]);

@@ -1,10 +1,10 @@
-//! Dropped tablets: moved to the trash by one rename, removed for good after a while.
+//! Dropped tablets move to the trash with one rename and are deleted after a retention period.
 //!
-//! Ages are those of the disk's own clock, which only runs while a backend runs and is written at every sweep: a jump of
-//! the time of day removes nothing. An entry of the future (of a version that used the time of day, or of a clock that
-//! was lost) gets the present time and is kept in full once more.
+//! Ages use the disk's trash clock, which runs only while a backend runs and is saved at every sweep, so a wall-clock
+//! jump deletes nothing. An entry dated in the future (by an older build that used wall-clock time, or after the clock
+//! was lost) is re-dated to now and kept for a full period.
 //!
-//! A crash during a drop leaves the tablet where it was or in the trash; the leader's next DropTablets finds either.
+//! A crash during a drop leaves the tablet in place or in the trash; the leader's next DropTablets handles both.
 
 use crate::sync;
 use crate::tablet::disk::Disk;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl TabletStore {
-    /// Move tablets to the trash; unknown ones are fine. Returns those that could not be moved.
+    /// Move tablets to the trash; unknown ids are ignored. Returns the tablets that could not be moved.
     pub fn drop_tablets(&self, ids: &[u64]) -> Vec<(u64, Error)> {
         let _no_publish = sync::lock(self.publishing());
         let mut failures = Vec::new();
@@ -29,7 +29,7 @@ impl TabletStore {
                 continue;
             }
             if let Err(error) = self.all_to_trash(*id) {
-                // Still there, so still known: the leader sees it and asks again.
+                // The tablet is still on disk, so register it again; the leader will see it and retry.
                 tablet.into_iter().for_each(|tablet| self.put_back(tablet));
                 bad.into_iter().for_each(|bad| self.put_back_bad(*id, bad));
                 failures.push((*id, error));
@@ -44,7 +44,8 @@ impl TabletStore {
         failures
     }
 
-    /// Every copy, also bad ones beside the one that was served. Those on disks that do not work are dropped when they are back.
+    /// Move every copy of a tablet to the trash, including bad ones. Copies on failed disks are dropped when the disk
+    /// recovers.
     fn all_to_trash(&self, tablet: u64) -> Result<()> {
         for disk in self.usable_disks() {
             let path = disk.layout().tablet(tablet);
@@ -60,7 +61,7 @@ impl TabletStore {
         fsx::rename(&from, &to).context(|| format!("move tablet {tablet} to the trash"))
     }
 
-    /// Remove what lies in the trash longer than `keep`. Blocking.
+    /// Delete trash entries older than `keep`. Blocking.
     pub fn sweep(&self, keep: Duration) {
         for disk in self.usable_disks() {
             let swept = disk.keep_trash_clock().and_then(|()| sweep_disk(disk, keep));
@@ -71,7 +72,7 @@ impl TabletStore {
         }
     }
 
-    /// Remove all that lies in the trash. Blocking.
+    /// Delete all trash entries. Blocking.
     pub fn empty_trash(&self) -> Result<()> {
         let mut outcome = Ok(());
         for disk in self.usable_disks() {
@@ -98,7 +99,6 @@ impl TabletStore {
     }
 }
 
-/// Remove what was dropped long enough ago.
 fn sweep_disk(disk: &Disk, keep: Duration) -> Result<()> {
     let now = disk.trash_now();
     for (path, dropped, tablet) in trashed(disk) {
@@ -118,7 +118,7 @@ pub(crate) fn newest_trashed(disk: &Disk) -> HashMap<u64, PathBuf> {
     entries.into_iter().map(|(path, _, tablet)| (tablet, path)).collect()
 }
 
-/// Path, time and tablet of what is in the trash.
+/// The path, drop time and tablet id of each trash entry.
 fn trashed(disk: &Disk) -> Vec<(PathBuf, u64, u64)> {
     let Ok(entries) = fs::read_dir(disk.layout().trash()) else { return Vec::new() };
     let parse =
@@ -152,14 +152,14 @@ mod tests {
         let hour = Duration::from_secs(3_600);
         let store = TabletStore::open(std::slice::from_ref(&root)).unwrap();
         let layout = store.disks()[0].layout().clone();
-        // As an earlier version named it, by a date that may lie anywhere.
+        // An entry from an earlier build, named with an arbitrary wall-clock time.
         fs::create_dir(layout.trashed(1_800_000_000_000, 7)).unwrap();
         store.sweep(hour);
         let [name] = &names(&store)[..] else { panic!("kept") };
         let (time, tablet) = parse_trashed(std::ffi::OsStr::new(name)).unwrap();
         assert!(time < 3_600_000 && tablet == 7, "{name}");
         drop(store);
-        // Two hours of running later.
+        // Simulate two hours of uptime.
         fs::write(layout.trash_clock(), (time + 7_200_000).to_string()).unwrap();
         let store = TabletStore::open(&[root]).unwrap();
         assert!(store.disks()[0].trash_now() >= time + 7_200_000);

@@ -1,4 +1,4 @@
-//! The rows of one load on their way to the disks; what becomes of them then is told in `staging`.
+//! Writes the rows of one load to disk; `staging` describes what happens to them afterwards.
 
 use crate::limits::MAX_ROWSETS;
 use crate::tablet::meta::DataFile;
@@ -19,13 +19,14 @@ pub struct LoadWriter {
 }
 
 impl LoadWriter {
-    /// Begin; Conflict when the transaction has rows here already.
+    /// Begin writing; fails with `Conflict` if the transaction already has rows on this backend.
     pub fn begin(store: &Arc<TabletStore>, transaction: u64) -> Result<LoadWriter> {
         store.staging().begin(transaction)?;
         Ok(LoadWriter { store: store.clone(), transaction, load: StagedLoad::new(), finished: false })
     }
 
-    /// The directory for one more file of a tablet. NoSpace when there is no room any more: loads may be larger than what is free.
+    /// The directory for the next file of a tablet. Each call checks for `NoSpace`, because a load may exceed the free
+    /// space.
     pub fn dir(&mut self, tablet: u64) -> Result<PathBuf> {
         if !self.load.contains_key(&tablet) {
             self.check_rowsets(tablet)?;
@@ -39,8 +40,8 @@ impl LoadWriter {
         Ok(disk.layout().staged_tablet(self.transaction, tablet))
     }
 
-    /// Loads that come faster than compaction merges them would make every read slow. Rowsets that boundaries keep apart do
-    /// not count: those of a standby cannot be merged until a load has replaced its boundaries.
+    /// Limit a tablet's rowsets: loads that outpace compaction would slow down every read. Rowsets separated by
+    /// compaction boundaries do not count: a standby tablet cannot merge them until a load replaces its boundaries.
     fn check_rowsets(&self, tablet: u64) -> Result<()> {
         let meta = self.store.tablet(tablet).map(|tablet| tablet.meta());
         let count = meta.map_or(0, |meta| meta.rowsets.len().saturating_sub(meta.boundaries.len()));
@@ -53,7 +54,7 @@ impl LoadWriter {
         )))
     }
 
-    /// A file was written to the tablet's directory.
+    /// Record a file that was written to the tablet's directory.
     pub fn add(&mut self, tablet: u64, file: DataFile) {
         if let Some(staged) = self.load.get_mut(&tablet) {
             staged.files.push(file);

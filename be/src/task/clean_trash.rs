@@ -1,4 +1,4 @@
-//! CleanTrash: what lies in the trash goes at once.
+//! The CleanTrash task: empties the trash immediately.
 
 use super::{blocking, tablets_done};
 use crate::task::TaskContext;

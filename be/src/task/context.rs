@@ -1,7 +1,7 @@
-//! What a running task may use, and how it tells how far it is.
+//! The resources and progress counters of a running task.
 //!
-//! Tasks are cooperative: between files they look at [`TaskContext::check`], which fails with Cancelled once the leader
-//! took the task back, the stream of that leader was replaced by a newer one, or the process stops.
+//! Cancellation is cooperative: between files, tasks call [`TaskContext::check`]. It fails with `Cancelled` once the
+//! leader cancels the task, a newer control stream replaces the leader's, or the process stops.
 
 use crate::config::Config;
 use crate::tablet::TabletStore;
@@ -11,22 +11,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio_util::sync::CancellationToken;
 
-/// Handed to each task.
+/// The context passed to each task.
 #[derive(Debug, Clone)]
 pub struct TaskContext {
     /// The task's id, "<kind>/<job or transaction>/<part>".
     pub id: String,
-    /// The id of this cluster, for names that must be unique beyond it.
+    /// The cluster id, for names that must be unique across clusters.
     pub cluster_id: String,
     /// This backend's id.
     pub backend_id: u64,
-    /// All tablets here.
+    /// This backend's tablets.
     pub store: Arc<TabletStore>,
-    /// Configuration.
+    /// The backend's configuration.
     pub config: Arc<Config>,
     /// Counters that the leader sees about twice a second.
     pub progress: ProgressSink,
-    /// Raised when the task should stop.
+    /// Cancelled when the task should stop.
     pub cancel: CancellationToken,
 }
 
@@ -57,30 +57,30 @@ struct Counters {
 }
 
 impl ProgressSink {
-    /// Say what there is to do in all.
+    /// Set the total amount of work.
     pub fn set_total(&self, bytes: u64, files: u64) {
         self.counters.bytes_total.store(bytes, Ordering::Relaxed);
         self.counters.files_total.store(files, Ordering::Relaxed);
     }
 
-    /// Say that there is more to do than was said before.
+    /// Add to the total amount of work.
     pub fn add_total(&self, bytes: u64, files: u64) {
         self.counters.bytes_total.fetch_add(bytes, Ordering::Relaxed);
         self.counters.files_total.fetch_add(files, Ordering::Relaxed);
     }
 
-    /// Some of what was done must be done again.
+    /// Subtract completed bytes that must be transferred again.
     pub fn take_back(&self, bytes: u64) {
         self.counters.bytes_done.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// More was done.
+    /// Record completed work.
     pub fn add(&self, bytes: u64, files: u64) {
         self.counters.bytes_done.fetch_add(bytes, Ordering::Relaxed);
         self.counters.files_done.fetch_add(files, Ordering::Relaxed);
     }
 
-    /// The counters now.
+    /// The current values of the counters.
     pub fn get(&self) -> v1::Progress {
         v1::Progress {
             bytes_done: self.counters.bytes_done.load(Ordering::Relaxed),

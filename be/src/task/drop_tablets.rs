@@ -6,7 +6,7 @@ use coffer_proto::v1;
 use coffer_proto::v1::task_result::Output;
 use coffer_stdx::Result;
 
-/// Drop tablets; unknown ones are fine.
+/// Drop tablets; unknown ids are ignored.
 pub async fn run(ctx: &TaskContext, work: v1::DropTablets) -> Result<Output> {
     let store = ctx.store.clone();
     let failures = blocking(move || {

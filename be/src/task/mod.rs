@@ -1,5 +1,5 @@
-//! What tasks are made of, and the small ones that only touch tablets. Tasks of backups and restores are in `snapshot`
-//! and `transfer`; `agent` receives, queues and dispatches all of them.
+//! Shared task infrastructure, and the small tasks that only touch tablets. Backup and restore tasks are in `snapshot`
+//! and `transfer`; `agent` receives, queues and dispatches all tasks.
 
 pub mod clean_trash;
 pub mod context;
@@ -14,7 +14,7 @@ use coffer_proto::v1::task_result::Output;
 use coffer_proto::{status, v1};
 use coffer_stdx::{Error, Result};
 
-/// Run file work off the async threads. A panic there is a Bug.
+/// Run file work on a blocking thread. A panic becomes a `Bug` error.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
@@ -23,7 +23,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send
     }
 }
 
-/// How a tablet is, for the leader.
+/// A tablet's statistics, as reported to the leader.
 pub fn stat(tablet: &Tablet) -> v1::TabletStat {
     let meta = tablet.meta();
     v1::TabletStat {
@@ -38,12 +38,12 @@ pub fn stat(tablet: &Tablet) -> v1::TabletStat {
     }
 }
 
-/// The output of tasks that name the tablets they could not do.
+/// The output of a task that reports only its failed tablets.
 pub fn tablets_done(failures: Vec<(u64, Error)>) -> Output {
     changed_tablets(failures, Vec::new())
 }
 
-/// As [`tablets_done`], with how tablets are now.
+/// Like [`tablets_done`], with the current statistics of the changed tablets.
 pub fn changed_tablets(failures: Vec<(u64, Error)>, stats: Vec<v1::TabletStat>) -> Output {
     let failure =
         |(tablet_id, error): (u64, Error)| v1::TabletFailure { tablet_id, error: Some(status::to_wire(&error)) };

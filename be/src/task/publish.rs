@@ -43,18 +43,19 @@ pub async fn run(ctx: &TaskContext, work: v1::PublishVersion) -> Result<Output> 
         if work.missed_transaction != 0
             && let Err(error) = store.discard(&[work.missed_transaction])
         {
-            // It is still being written, by somebody who will not end it; or it is found when this backend registers again.
+            // A stream that will never complete is still writing the load. Leftover rows are reported when this backend
+            // registers again.
             tracing::info!(transaction = work.missed_transaction, %error, "cannot discard the staged rows of a load \
                  that continued without this backend");
         }
-        // Of more tablets than a message of a report has, the report that follows tells the rest.
+        // Send at most one report message's worth of statistics; the next tablet report covers the rest.
         let published = publish.tablets.iter().filter_map(|tablet| store.tablet(tablet.tablet_id));
         let stats = published.take(REPORT_TABLETS).map(|tablet| stat(&tablet)).collect();
         Ok((failures, stats))
     })
     .await?;
     if let Some((tablet, error)) = failures.first() {
-        // Of a disk that failed there may be thousands, each time.
+        // Log only the first failure: a failed disk can cause thousands on every attempt.
         let transaction = work.transaction_id.max(work.missed_transaction);
         tracing::warn!(transaction, tablets = failures.len(), tablet, %error, "publish failed");
     }

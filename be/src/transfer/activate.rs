@@ -1,7 +1,6 @@
-//! Put downloaded tablets in force: move them to their place and register them.
+//! Activates downloaded tablets: moves them into `data/` and registers them.
 //!
-//! A crash in the middle leaves some moved (the next start finds them among the tablets) and some not; the repeated task
-//! does the rest.
+//! After a crash, the next start loads the tablets that were already moved, and the retried task moves the rest.
 
 use crate::limits::REPORT_TABLETS;
 use crate::snapshot::find_in;
@@ -30,7 +29,7 @@ pub async fn run(ctx: &TaskContext, work: v1::ActivateTablets) -> Result<Output>
     Ok(Output::Tablets(done.await?))
 }
 
-/// Where a tablet that is not in force lies: with the job, or among the tablets if an earlier run moved it and failed then.
+/// Locate an inactive tablet: in the job's directory, or in `data/` if an earlier run moved it and then failed.
 fn place(store: &TabletStore, job: u64, tablet: u64) -> Result<Option<(Arc<Disk>, PathBuf)>> {
     let unknown = store.find(tablet).is_err_and(|error| error.kind() == ErrorKind::NotFound);
     match find_in(store, |layout| layout.restore_tablet(job, tablet))? {

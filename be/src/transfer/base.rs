@@ -1,6 +1,7 @@
-//! The records that the bases of an incremental backup hold for the tablets of one task.
+//! The base snapshots' manifest records for the tablets of one incremental upload task.
 //!
-//! A manifest part can be trusted only after it was read to its end, so the records wait in an unnamed temporary file.
+//! A manifest part can be trusted only once it is read to its end, so the records are spooled to an unnamed temporary
+//! file.
 
 use crate::tablet::TabletStore;
 use crate::transfer::blocking;
@@ -37,7 +38,7 @@ struct Spool {
 }
 
 impl Spool {
-    /// Returns the offset.
+    /// Append a record and return its offset.
     async fn append(&mut self, record: &[u8]) -> Result<u64> {
         if self.buffer.len() >= BUFFER_BYTES {
             let (file, dir, full) = (self.file.take(), self.dir.clone(), std::mem::take(&mut self.buffer));
@@ -128,7 +129,7 @@ impl Bases {
     }
 }
 
-/// A lost or damaged base costs a larger upload, not the backup.
+/// Ignore a missing or corrupt base: it only makes the upload larger, and must not fail the backup.
 fn skip_if_damaged(error: Error) -> Result<()> {
     if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Corrupt) {
         return Err(error);

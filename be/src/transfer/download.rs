@@ -1,11 +1,12 @@
-//! Makes the tablets of a restore. Each file comes from the first source that has it: a local tablet, the tablet's peer, or the
-//! repository. Every file is checked against its hash, and a tablet whose peer fails is made again from the repository.
+//! Builds the tablets of a restore. Each file comes from the first source that has it: a local tablet, the tablet's
+//! peer, or the repository. Every file is checked against its hash, and a tablet whose peer fails is rebuilt from the
+//! repository.
 //!
-//! Batch by batch, tablets are made below `restore/<job>/<tablet>-<run>.tmp`, synced together and renamed to
-//! `restore/<job>/<tablet>`. A tablet under its own name is complete, so a repeated task takes up where the last one stopped;
-//! what it finds half-made is removed.
+//! Batch by batch, tablets are built in `restore/<job>/<tablet>-<run>.tmp`, synced together and renamed to
+//! `restore/<job>/<tablet>`. A tablet under its final name is complete, so a retried task resumes where the last run
+//! stopped and removes partial tablets.
 //!
-//! Tablets at version 1 never took a row and are in no manifest: they are made empty.
+//! Tablets at version 1 were never loaded and are in no manifest; they are created empty.
 
 use crate::snapshot::{commit, find_in};
 use crate::tablet::layout::meta_file;
@@ -50,7 +51,7 @@ async fn download(ctx: &TaskContext, mut work: v1::DownloadTablets) -> Result<v1
     Ok(done)
 }
 
-/// The tablets that no earlier run finished, and the sums of the others.
+/// The tablets that no earlier run finished, and the totals of the finished ones.
 async fn unfinished(
     ctx: &TaskContext,
     job: u64,
@@ -71,7 +72,6 @@ async fn unfinished(
     .await
 }
 
-/// Remove what earlier runs of this task left of its tablets.
 fn remove_half_made(store: &TabletStore, job: u64, tablets: &HashSet<u64>) -> Result<()> {
     for disk in store.usable_disks() {
         let folder = disk.layout().restore_job(job);
@@ -97,12 +97,12 @@ fn count(done: &mut v1::Downloaded, meta: &TabletMeta) {
             sources.peer_copied += provenance.peer_copied;
             sources.reused += provenance.reused;
         }
-        // An older build made it.
+        // Restored by an older build, which recorded no provenance.
         None => sources.downloaded += meta.bytes(),
     }
 }
 
-/// The tablet, when an earlier run made it, whether or not it is in force by now.
+/// The tablet's meta if an earlier run completed it, whether or not it is active yet.
 fn made(store: &TabletStore, job: u64, tablet: &v1::RestoreTablet) -> Result<Option<TabletMeta>> {
     if let Some(active) = store.tablet(tablet.tablet_id) {
         active.check_owner(tablet.table_id, tablet.partition_id)?;
@@ -122,7 +122,7 @@ fn made(store: &TabletStore, job: u64, tablet: &v1::RestoreTablet) -> Result<Opt
     }
 }
 
-/// Where the files of a tablet come from that no local tablet has.
+/// The source of the files that no local tablet has.
 enum Source {
     Repository(Arc<TabletRecord>),
     Peer(Arc<Peer>),
@@ -148,7 +148,7 @@ struct Begun {
     source: Source,
 }
 
-/// Cut what was found, so that much is kept when a later batch fails, and little is planned at once.
+/// Split tablets into batches, to limit both the work lost on a failure and the size of each plan.
 fn batches(found: Vec<Found>) -> Vec<Vec<Found>> {
     let mut batches: Vec<Vec<Found>> = Vec::new();
     let (mut bytes, mut files) = (0, 0);
@@ -171,7 +171,7 @@ fn batches(found: Vec<Found>) -> Vec<Vec<Found>> {
 struct Reads {
     targets: Targets,
     blobs: Vec<(PackId, Want)>,
-    /// By the name of the peer.
+    /// Stream requests, by peer name.
     streams: BTreeMap<String, (Arc<Peer>, Vec<Request>)>,
 }
 
@@ -206,7 +206,7 @@ impl Reads {
 
 struct Downloader<'a> {
     ctx: &'a TaskContext,
-    /// Without its tablets.
+    /// The task's request, without its tablet list.
     work: v1::DownloadTablets,
     staging: Staging,
     /// Opened on first use, so that a task with other sources does not depend on it.
@@ -218,7 +218,7 @@ impl Downloader<'_> {
         self.repository.get_or_try_init(|| open(self.ctx, self.work.storage.as_ref(), &self.work.repository)).await
     }
 
-    /// Makes tablets as their peers have them. Returns those whose peer failed.
+    /// Copy tablets from their peers. Returns those whose peer failed.
     async fn copy(&self, tablets: Vec<v1::RestoreTablet>, done: &mut v1::Downloaded) -> Result<Vec<v1::RestoreTablet>> {
         let mut by_peer: BTreeMap<String, Vec<v1::RestoreTablet>> = BTreeMap::new();
         tablets.into_iter().for_each(|tablet| by_peer.entry(tablet.peer.clone()).or_default().push(tablet));
@@ -229,7 +229,7 @@ impl Downloader<'_> {
         Ok(failed)
     }
 
-    /// The tablets that a peer describes, and the others.
+    /// Ask a peer for the metas of `tablets`. Returns the tablets that it has, and the rest.
     async fn ask(&self, address: String, tablets: Vec<v1::RestoreTablet>) -> (Vec<Found>, Vec<v1::RestoreTablet>) {
         let describe = async {
             let peer = Peer::connect(&address, self.work.job_id)?;
@@ -254,7 +254,6 @@ impl Downloader<'_> {
         (found, failed)
     }
 
-    /// Makes tablets as the snapshot has them.
     async fn download(&self, tablets: Vec<v1::RestoreTablet>, done: &mut v1::Downloaded) -> Result<()> {
         let mut found = Vec::new();
         let mut unknown: HashMap<u64, Vec<v1::RestoreTablet>> = HashMap::new();
@@ -279,7 +278,7 @@ impl Downloader<'_> {
             }
             let mut found = Vec::new();
             match read_part(self.repository().await?, &snapshot, name, &unknown).await {
-                // The wanted tablets may all be in other parts.
+                // Defer the error: the wanted tablets may all be in other manifest parts.
                 Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound) => damage = Some(error),
                 records => {
                     for record in records? {
@@ -304,7 +303,7 @@ impl Downloader<'_> {
         }
     }
 
-    /// Completes these tablets durably. Returns those whose peer failed.
+    /// Build these tablets and make them durable. Returns those whose peer failed.
     async fn make(&self, found: Vec<Found>, done: &mut v1::Downloaded) -> Result<Vec<v1::RestoreTablet>> {
         let mut left = Vec::new();
         for batch in batches(found) {
@@ -324,7 +323,7 @@ impl Downloader<'_> {
         Ok(left)
     }
 
-    /// Makes the directories, with the files that are here already.
+    /// Create the temporary directories and link the files that are available locally.
     async fn begin(&self, batch: Vec<Found>) -> Result<Vec<Begun>> {
         let store = Arc::clone(&self.ctx.store);
         let room = Arc::new(Mutex::new(blocking("disk space", move || Ok(Room::new(&store))).await?));
@@ -352,7 +351,8 @@ impl Downloader<'_> {
         futures::try_join!(all(others, &FETCH_SLOTS, FETCHES), all(tiny, &TINY_FETCH_SLOTS, TINY_FETCHES)).map(drop)
     }
 
-    /// A read of an encrypted pack also fails on damage between the wanted blobs, so it is repeated without the gaps.
+    /// Read one range. In an encrypted pack, damage between the wanted blobs also fails the read, so it is retried
+    /// without the gaps.
     async fn read_range(&self, fetch: Fetch, slots: &Semaphore, targets: &Arc<Targets>) -> Result<()> {
         let repository = self.repository().await?;
         // The semaphore is never closed.
@@ -370,13 +370,13 @@ impl Downloader<'_> {
         }
     }
 
-    /// Returns the tablets with a file in a stream that failed.
+    /// Fetch files from peers. Returns the tablets that had a file in a failed stream.
     async fn read_streams(&self, by_peer: Vec<(Arc<Peer>, Vec<Request>)>, targets: &Arc<Targets>) -> HashSet<u64> {
         let mut streams = Vec::new();
         for (peer, requests) in by_peer {
             streams.extend(requests.into_iter().enumerate().map(|(turn, request)| (turn, Arc::clone(&peer), request)));
         }
-        // Peers take turns, so that all of them send at once.
+        // Interleave the peers' streams, so that all peers send at once.
         streams.sort_by_key(|(turn, ..)| *turn);
         let read = |(_, peer, request): (usize, Arc<Peer>, Request)| async move {
             let Err(error) = peer.fetch(&request, Arc::clone(targets), self.ctx.progress.clone()).await else {
@@ -388,7 +388,7 @@ impl Downloader<'_> {
         stream::iter(streams).map(read).buffer_unordered(PEER_STREAMS).concat().await.into_iter().collect()
     }
 
-    /// Gives the `complete` tablets their names, and removes the `failed` ones.
+    /// Rename the `complete` tablets to their final names, and remove the `failed` ones.
     async fn finish(&self, complete: Vec<Begun>, failed: Vec<Begun>) -> Result<Vec<TabletMeta>> {
         let staging = self.staging.clone();
         let finished = blocking("restored metas", move || {

@@ -1,43 +1,43 @@
-//! Every bound of a transfer.
+//! The limits of transfers.
 //!
-//! Memory of a pack on its way out: `(coffer_repo::body::READ_AHEAD + 2) * CHUNK_BYTES` = 3 MiB, plus what the wire
-//! buffers; of a fetch: [`FETCH_QUEUE`] chunks of the store. They are counted by [`PACK_SLOTS`] and [`FETCH_SLOTS`], whatever
-//! the number of tasks and jobs; apart, so that a backup that waits for its storage keeps no restore from going on.
+//! A pack upload uses `(coffer_repo::body::READ_AHEAD + 2) * CHUNK_BYTES` = 3 MiB plus network buffers; a fetch uses
+//! [`FETCH_QUEUE`] store chunks. [`PACK_SLOTS`] and [`FETCH_SLOTS`] limit their numbers across all tasks and jobs. They
+//! are separate, so that a backup stalled on its storage does not block restores.
 
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Packs of one task under way at once.
+/// Maximum concurrent pack uploads per task.
 pub(super) const PACKS_PER_TASK: usize = 4;
-/// Packs of all tasks on their way out at once.
+/// Limits concurrent pack uploads across all tasks.
 pub(super) static PACK_SLOTS: Semaphore = Semaphore::const_new(8);
-/// Fetches of all tasks under way at once.
+/// Limits concurrent fetches across all tasks.
 pub(super) static FETCH_SLOTS: Semaphore = Semaphore::const_new(FETCHES);
 pub(super) const FETCHES: usize = 8;
-/// Fetches of up to [`TINY_FETCH_BYTES`] under way at once. They wait for latency alone, and do not count as [`FETCH_SLOTS`].
+/// Limits concurrent fetches of up to [`TINY_FETCH_BYTES`]. They are latency-bound and do not use [`FETCH_SLOTS`].
 pub(super) static TINY_FETCH_SLOTS: Semaphore = Semaphore::const_new(TINY_FETCHES);
 pub(super) const TINY_FETCHES: usize = 32;
 pub(super) const TINY_FETCH_BYTES: u64 = 1 << 20;
-/// Streams from peers of all tasks under way at once.
+/// Limits concurrent streams from peers across all tasks.
 pub(super) static PEER_SLOTS: Semaphore = Semaphore::const_new(PEER_STREAMS);
 pub(super) const PEER_STREAMS: usize = 8;
-/// A stream from a peer ends with the file that reaches either of these.
+/// A peer stream ends with the file that reaches this size or [`PEER_STREAM_FILES`] files.
 pub(super) const PEER_STREAM_BYTES: u64 = 32 << 20;
 pub(super) const PEER_STREAM_FILES: usize = 512;
-/// A peer that takes longer for one message of 512 KiB has failed.
+/// Timeout for one 512 KiB message from a peer.
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Tablets of one task whose local files are hashed at once.
+/// Maximum tablets per task whose local files are hashed concurrently.
 pub(super) const LOCAL_CHECKS: usize = 4;
-/// Bytes of a pack that may have been read and not be stored: read ahead, and the window of a stream to a broker.
+/// Bytes of a pack that may be read but not yet stored: the read-ahead plus the broker stream's window.
 pub(super) const ON_THE_WAY_BYTES: u64 =
     ((coffer_repo::body::READ_AHEAD + 2) * coffer_repo::body::CHUNK_BYTES + (8 << 20)) as u64;
-/// Files planned together: bounds the memory of a plan, whatever the size of a task.
+/// Maximum files per batch; bounds the memory of a plan regardless of the task's size.
 pub(super) const FILES_PER_BATCH: usize = 16_384;
-/// Bytes downloaded before they are synced and kept for good.
+/// Bytes downloaded per batch, after which they are synced and survive a failure.
 pub(super) const BYTES_PER_BATCH: u64 = 8 << 30;
-/// Chunks between the network and the disk, per fetch.
+/// Capacity of the queue between network and disk, in chunks per fetch.
 pub(super) const FETCH_QUEUE: usize = 4;
-/// Bytes of a downloaded file after which the disk begins with them, so that little is left for the sync at the end.
+/// Start write-back of a downloaded file after this many new bytes, so that the final sync has little to do.
 pub(super) const WRITE_BACK_BYTES: u64 = 4 << 20;
-/// The same at the end of a file; smaller ones are left to the sync, which orders them better.
+/// The write-back threshold at the end of a file. Smaller tails are left to the final sync, which orders writes better.
 pub(super) const WRITE_BACK_TAIL_BYTES: u64 = 256 << 10;

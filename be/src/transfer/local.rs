@@ -9,21 +9,21 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Most donors of a tablet that are looked at.
+/// Maximum number of donors considered per tablet.
 const MAX_DONORS: usize = 8;
 
-/// A local tablet.
+/// A local tablet whose files a restore may reuse.
 pub(super) struct Donor {
     disk: Arc<Disk>,
     meta: TabletMeta,
-    /// Its files by hash, including those that compaction has replaced.
+    /// The donor's files by hash, including those that compaction has replaced.
     by_hash: HashMap<String, DataFile>,
-    /// Keeps its files. A bad tablet has none, and offers only files with equal hashes.
+    /// Pins the donor's files. A bad tablet has no pin, and offers only files with matching hashes.
     pin: Option<Pin>,
 }
 
 impl Donor {
-    /// Those of `ids` that are here.
+    /// Open those of `ids` that are on this backend.
     pub(super) fn open(store: &TabletStore, ids: &[u64]) -> Vec<Donor> {
         ids.iter()
             .take(MAX_DONORS)
@@ -62,18 +62,17 @@ pub(super) struct LocalFile {
     pub(super) path: PathBuf,
 }
 
-/// Searches the donors of one tablet.
 pub(super) struct Search<'a> {
     pub(super) ctx: &'a TaskContext,
     pub(super) donors: &'a [Donor],
-    /// The tablet that the wanted one is proven to be a backup of.
+    /// The id of the tablet that is proven to be the source of the backup, if any.
     pub(super) original: Option<u64>,
-    /// Trust what [`verified`] remembers.
+    /// Trust the hashes cached in [`verified`].
     pub(super) standby: bool,
 }
 
 impl Search<'_> {
-    /// A meta with the rows of `meta` that names as many local files as possible, and those files by name.
+    /// Returns a meta with the same rows as `meta` that uses as many local files as possible, and those files by name.
     pub(super) fn run(&self, mut meta: TabletMeta) -> Result<(TabletMeta, HashMap<String, LocalFile>)> {
         let mut found = HashMap::new();
         for donor in self.donors.iter().filter(|donor| donor.pin.is_some()) {
@@ -100,12 +99,12 @@ impl Search<'_> {
         Ok((meta, found))
     }
 
-    /// The donor's file, if it has the bytes that were written. If it has others, the donor becomes bad.
+    /// The donor's file, if its hash is correct. A mismatch marks the donor bad.
     fn verify(&self, donor: &Donor, file: &DataFile) -> Option<LocalFile> {
         self.ctx.check().ok()?;
         let path = donor.path(file);
         let stat = std::fs::metadata(&path).ok()?;
-        // A bad donor has a damaged file, whatever an earlier restore found.
+        // A bad donor has a damaged file, so ignore hashes that an earlier restore cached.
         if !(self.standby && donor.pin.is_some() && verified::contains(&stat, file)) {
             if hash_file(&path).ok()? != file.blake3 {
                 if let Some(pin) = &donor.pin {

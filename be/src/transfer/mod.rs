@@ -1,7 +1,7 @@
-//! Moving tablets between this backend's disks and a repository, in streams with bounded memory.
+//! Streams tablets between this backend's disks and a repository, with bounded memory.
 //!
-//! Backup: [`upload`]. Restore: [`prepare`], [`download`], [`activate`]. VERIFY and REPAIR: [`verify`].
-//! Every task may be repeated; none touches a tablet that is in force, except that `activate` puts new ones there.
+//! Backup: [`upload`]. Restore: [`prepare`], [`download`], [`activate`]. VERIFY and REPAIR: [`verify`]. Every task is
+//! idempotent. None modifies an active tablet; `activate` only adds new ones.
 
 pub mod activate;
 mod base;
@@ -35,7 +35,6 @@ use coffer_stdx::{Error, Result};
 use coffer_store::LocalAccess;
 use std::path::Path;
 
-/// Open the repository that a task names.
 async fn open(ctx: &TaskContext, storage: Option<&v1::StorageSpec>, name: &str) -> Result<Repository> {
     let storage = storage.ok_or_else(|| Error::bug(format!("task {} has no storage", ctx.id)))?;
     let access = LocalAccess { roots: ctx.config.local_roots.clone(), conf_dir: ctx.config.conf_dir.clone() };
@@ -55,7 +54,7 @@ fn parse_tmp(path: &Path) -> Option<u64> {
     name.split_once('-')?.0.parse().ok()
 }
 
-/// `work`, unless the task is cancelled first; then it is dropped, which aborts what it has under way.
+/// Run `work` until the task is cancelled. Cancellation drops the future, which aborts its requests.
 async fn or_cancelled<T>(ctx: &TaskContext, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         biased;

@@ -1,11 +1,10 @@
-//! Which packs of an upload task are stored: a line each, in a file beside the links of the snapshot.
+//! The checkpoint of an upload task: one line per stored pack, in a file next to the snapshot's links.
 //!
-//! A try that fails, or dies with the process, costs only the packs that were on their way: the next one of the same task
-//! passes over those that are noted. A pack is known by what is in it, so that a note is good for whoever wants the same files
-//! together, and for nobody else.
+//! A failed or crashed attempt loses only its in-flight packs; the next attempt skips the recorded ones. Packs are
+//! identified by a digest of their contents, so an entry matches only a pack of exactly the same files.
 //!
-//! A line is synced before it counts, and carries its own BLAKE3: one that a crash cut is no note, and its pack is sent again.
-//! Without a note, on a full disk for instance, an upload goes on as well.
+//! Each line is synced and carries its own BLAKE3, so a torn line is ignored and its pack is uploaded again. If a line
+//! cannot be written, for example on a full disk, the upload continues.
 
 use crate::transfer::blocking;
 use coffer_repo::{Checksum, PackFile, PackId};
@@ -13,16 +12,15 @@ use coffer_stdx::fsx;
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-/// The notes of one task.
 #[derive(Debug)]
 pub(super) struct Notes {
     path: PathBuf,
-    /// Stored by earlier tries.
+    /// Packs stored by earlier attempts, by content digest.
     packs: HashMap<Checksum, PackId>,
 }
 
 impl Notes {
-    /// What earlier tries noted, as far as it can be read.
+    /// Read the checkpoint of earlier attempts, skipping damaged lines.
     pub(super) async fn read(path: PathBuf) -> Notes {
         let from = path.clone();
         let read = blocking("notes of packs", move || Ok(std::fs::read_to_string(from).unwrap_or_default()));
@@ -30,12 +28,10 @@ impl Notes {
         Notes { path, packs: text.lines().filter_map(parse).collect() }
     }
 
-    /// The pack with this content.
     pub(super) fn find(&self, content: &Checksum) -> Option<PackId> {
         self.packs.get(content).copied()
     }
 
-    /// A pack is stored.
     pub(super) async fn add(&self, content: Checksum, pack: PackId) {
         let path = self.path.clone();
         let add = move || fsx::append_durably(&path, line(&content, &pack).as_bytes());
@@ -45,7 +41,7 @@ impl Notes {
     }
 }
 
-/// What a pack of these files has in it.
+/// The digest that identifies a pack of these files.
 pub(super) fn content(files: &[PackFile]) -> Checksum {
     let mut hasher = blake3::Hasher::new();
     for file in files {
@@ -54,7 +50,7 @@ pub(super) fn content(files: &[PackFile]) -> Checksum {
     Checksum::finish(&hasher)
 }
 
-/// It begins with the end of the line before, which may have been cut.
+/// Format a checkpoint line. It starts with a newline, in case the previous write was torn.
 fn line(content: &Checksum, pack: &PackId) -> String {
     let note = format!("{content} {pack}");
     format!("\n{note} {}\n", Checksum::of(note.as_bytes()))
@@ -90,7 +86,7 @@ mod tests {
         let notes = Notes::read(path.clone()).await;
         let found: Vec<Option<PackId>> = packs.iter().map(|(content, _)| notes.find(content)).collect();
         assert_eq!(found, [Some(packs[0].1), None, Some(packs[2].1), Some(packs[3].1)]);
-        // Nothing that is not what was written is taken for a note.
+        // A damaged line is never accepted as an entry.
         let text = std::fs::read_to_string(&path).unwrap();
         for at in 1..text.len() {
             let mut damaged = text.clone().into_bytes();

@@ -17,18 +17,19 @@ use std::time::Duration;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// Another backend, for one run of a task.
+/// A connection to another backend, for one run of a task.
 #[derive(Debug)]
 pub(super) struct Peer {
     pub(super) name: String,
     job: u64,
     client: ReplicasClient<Channel>,
     timeout: Duration,
-    /// Why it is not asked again: a dead or slow peer costs one timeout, not one for each stream.
+    /// The first connection-level error. The peer is then skipped, so that it costs one timeout instead of one per
+    /// stream.
     lost: OnceLock<Error>,
 }
 
-/// Files that one stream brings.
+/// The files to fetch in one stream.
 #[derive(Debug, Default)]
 pub(super) struct Request {
     pub(super) files: Vec<v1::ReadTabletFile>,
@@ -61,7 +62,7 @@ impl Peer {
         answer.map_err(|error| status::from_status(&error, &self.name))
     }
 
-    /// The metas of those tablets that it has.
+    /// The metas of those of `tablet_ids` that the peer has.
     pub(super) async fn describe(&self, tablet_ids: Vec<u64>) -> Result<HashMap<u64, TabletMeta>> {
         let (mut client, most) = (self.client.clone(), tablet_ids.len());
         let request = v1::DescribeRestoredTablets { job_id: self.job, tablet_ids };

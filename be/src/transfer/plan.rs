@@ -1,7 +1,8 @@
-//! What to read of which pack, and which file each byte goes to: pure.
+//! Plans the ranged reads of packs, and the file that each byte goes to. Pure.
 //!
-//! Blobs of one pack are sorted by offset and read together as long as the gap between them is small. A run is cut at [`MAX_FETCH_BYTES`], so that several connections share a
-//! large pack; a blob is never cut, because its BLAKE3 is computed as it streams by.
+//! The blobs of a pack are sorted by offset and read together while the gaps between them are small. A read is split at
+//! [`MAX_FETCH_BYTES`], so that several connections share a large pack. A blob is never split, because its BLAKE3 is
+//! computed while streaming.
 
 use coffer_repo::{Checksum, PackId};
 use std::collections::BTreeMap;
@@ -9,37 +10,37 @@ use std::ops::Range;
 
 /// Largest gap that is read and thrown away.
 pub const MAX_GAP_BYTES: u64 = 1 << 20;
-/// A run is not made longer than this, unless it is one blob.
+/// Maximum length of a read, unless it is a single blob.
 pub const MAX_FETCH_BYTES: u64 = 16 << 20;
 
-/// A restore reads one unwanted byte for this many wanted ones, to save requests.
+/// To save requests, a restore may read one unwanted byte per this many wanted bytes.
 const WANTED_PER_WASTED_BYTE: u64 = 32;
-/// A plan with more requests than this also reads across gaps of up to [`REQUEST_BYTES`], whatever that wastes.
+/// A plan with more requests than this also reads across gaps of up to [`REQUEST_BYTES`], regardless of waste.
 const MANY_REQUESTS: usize = 256;
-/// About the bytes that take as long as one more request.
+/// Roughly the number of bytes that take as long to read as one extra request.
 const REQUEST_BYTES: u64 = 64 << 10;
 
-/// A blob somebody needs.
+/// A blob to fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Want {
-    /// Of its first byte in the pack.
+    /// Offset of the blob in the pack.
     pub offset: u64,
-    /// Bytes.
+    /// Length in bytes.
     pub length: u64,
-    /// What its bytes must hash to.
+    /// The expected checksum.
     pub checksum: Checksum,
-    /// Which file it becomes: the index of the caller's list.
+    /// The destination file, as an index into the caller's list.
     pub file: usize,
 }
 
 /// One ranged read and the blobs in it, by offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fetch {
-    /// The pack.
+    /// The pack to read from.
     pub pack: PackId,
-    /// From the first byte of the first blob to the last of the last.
+    /// The byte range, from the start of the first blob to the end of the last.
     pub range: Range<u64>,
-    /// Without overlap, except that one blob may be wanted several times in a row.
+    /// The blobs. They do not overlap, except that one blob may appear several times in a row.
     pub wants: Vec<Want>,
 }
 
@@ -55,7 +56,7 @@ pub fn fetches(wants: impl IntoIterator<Item = (PackId, Want)>) -> Vec<Fetch> {
     joined(wants, MAX_GAP_BYTES)
 }
 
-/// Like [`fetches`], but bridges only the smallest gaps: other backends read the bytes in between.
+/// Like [`fetches`], but reads across only the smallest gaps, because they hold blobs for other backends.
 pub(super) fn frugal_fetches(wants: &[(PackId, Want)]) -> Vec<Fetch> {
     let exact = joined(wants.iter().copied(), 0);
     let neighbours = exact.windows(2).filter(|pair| pair[0].pack == pair[1].pack);
@@ -103,7 +104,7 @@ fn joins(range: &Range<u64>, want: &Want, last: Option<&Want>, max_gap: u64) -> 
         return true;
     }
     let end = want.offset.saturating_add(want.length);
-    // An overlap that is not the same blob is no pack of ours; it becomes a read of its own, whose hash then decides.
+    // A valid pack has no partially overlapping blobs. Such a blob gets its own read, and its hash check decides.
     want.offset >= range.end && want.offset - range.end <= max_gap && end - range.start <= MAX_FETCH_BYTES
 }
 

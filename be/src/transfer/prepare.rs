@@ -1,4 +1,4 @@
-//! Before a restore downloads: is there room, and can the directories be made.
+//! Prepares a restore: checks the free space and creates the job's directories.
 
 use crate::tablet::TabletStore;
 use crate::task::context::TaskContext;

@@ -1,7 +1,8 @@
-//! A range of a pack, or a stream from a peer, becomes files: blobs are cut out as they stream by, hashed and written, in a blocking
-//! thread that the network feeds through a short queue.
+//! Writes a pack range or a peer stream to files. A blocking thread, fed by the network through a short queue,
+//! extracts, hashes and writes the blobs.
 //!
-//! A blob whose BLAKE3 is not the manifest's is Corrupt, by pack and offset; its file is below `.tmp` and goes away.
+//! A blob whose BLAKE3 differs from the manifest's fails with `Corrupt`, naming the pack and offset. Its file is in a
+//! `.tmp` directory, which is removed.
 
 use crate::task::context::ProgressSink;
 use crate::transfer::limits::{FETCH_QUEUE, WRITE_BACK_BYTES, WRITE_BACK_TAIL_BYTES};
@@ -18,7 +19,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Where blobs go.
 #[derive(Debug, Default)]
 pub(super) struct Targets {
     /// Directories of tablets.
@@ -34,7 +34,7 @@ impl Targets {
     }
 }
 
-/// Read and write everything of one fetch.
+/// Run one fetch and write its blobs to their files.
 pub(super) async fn receive(
     repository: &Repository,
     fetch: Fetch,
@@ -51,7 +51,7 @@ pub(super) async fn receive(
     sink.fill(body.map(|chunk| chunk.context(|| format!("read {name}")))).await
 }
 
-/// Cuts a stream of bytes into files.
+/// Splits a byte stream into files.
 pub(super) struct Sink {
     /// Where the bytes come from, for errors.
     source: String,
@@ -63,18 +63,18 @@ pub(super) struct Sink {
     open: Option<Blob>,
 }
 
-/// A blob being written, to more than one file when several want it.
+/// A blob being written. It has several files if they share the same content.
 struct Blob {
     wants: Vec<Want>,
     files: Vec<(File, PathBuf)>,
     hasher: blake3::Hasher,
     left: u64,
-    /// Bytes that are on their way to the disk.
+    /// Bytes whose write-back has been started.
     sent_on: u64,
 }
 
 impl Sink {
-    /// For a stream whose first byte has the offset `at`.
+    /// Create a sink for a stream that starts at offset `at`.
     pub(super) fn new(
         source: String,
         at: u64,
@@ -85,7 +85,7 @@ impl Sink {
         Sink { source, targets, progress, at, wants: wants.into(), open: None }
     }
 
-    /// Write and verify all blobs. Nothing is being written any more when it returns.
+    /// Write and verify all blobs. The writer thread has finished when this returns.
     pub(super) async fn fill(self, body: impl Stream<Item = Result<Bytes>>) -> Result<()> {
         let (sender, receiver) = mpsc::channel(FETCH_QUEUE);
         let source = self.source.clone();
@@ -94,7 +94,7 @@ impl Sink {
             let mut body = std::pin::pin!(body);
             while let Some(chunk) = body.try_next().await? {
                 if sender.send(chunk).await.is_err() {
-                    // The writer ended early and says why.
+                    // The writer failed early; its result holds the error.
                     break;
                 }
             }
@@ -103,7 +103,7 @@ impl Sink {
         .await;
         drop(sender);
         let written = writing.await.map_err(|error| Error::bug(format!("write blobs of {source}: {error}")))?;
-        // When the network failed the writer only saw too few bytes.
+        // Prefer the network error: in that case the writer only saw a truncated stream.
         sent.and(written)
     }
 
@@ -115,7 +115,6 @@ impl Sink {
         self.finish()
     }
 
-    /// Everything must be there by now.
     fn finish(&self) -> Result<()> {
         match self.open.as_ref().map(|blob| &blob.wants[0]).or(self.wants.front()) {
             None => Ok(()),
@@ -129,7 +128,7 @@ impl Sink {
     fn push(&mut self, mut chunk: &[u8]) -> Result<()> {
         while !chunk.is_empty() {
             let Some(blob) = &mut self.open else {
-                // Unwanted bytes up to the next blob, or behind the last one.
+                // Skip unwanted bytes before the next blob or after the last one.
                 let next = self.wants.front().map_or(u64::MAX, |want| want.offset);
                 let skip = (next - self.at).min(chunk.len() as u64);
                 chunk = &chunk[skip as usize..];
@@ -150,7 +149,7 @@ impl Sink {
         Ok(())
     }
 
-    /// Open the blob that starts here, if one does; those without bytes are done at once.
+    /// Open the blob that starts at the current offset, if any. Empty blobs are completed immediately.
     fn next_blob(&mut self) -> Result<()> {
         while let Some(first) = self.wants.front().filter(|want| want.offset == self.at).copied() {
             let mut wants = Vec::new();
@@ -190,7 +189,7 @@ impl Sink {
     }
 }
 
-/// Never truncates: an existing name might be a hard link to a file of another tablet.
+/// Create a file, unlinking any existing one. Truncating it could damage another tablet through a hard link.
 fn create_anew(path: &Path) -> std::io::Result<File> {
     match File::create_new(path) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
@@ -212,8 +211,8 @@ impl Blob {
         Ok(())
     }
 
-    /// Starts the write-back of the new bytes, when there are this many. The hint covers the whole file, which also drops
-    /// the pages already on disk: a restore then recycles a few pages instead of filling the page cache.
+    /// Start write-back once `at_least` new bytes are written. The hint covers the whole file, which also evicts pages
+    /// already on disk, so a restore recycles a few pages instead of filling the page cache.
     fn send_on(&mut self, at_least: u64) {
         let written = self.wants[0].length - self.left;
         if written - self.sent_on >= at_least {
@@ -232,7 +231,7 @@ mod tests {
     use coffer_repo::{PackId, PackPrefix};
     use proptest::prelude::*;
 
-    /// The byte of the pack at an offset.
+    /// The test pack's byte at an offset.
     fn byte(offset: u64) -> u8 {
         (offset * 31 % 251) as u8
     }

@@ -1,4 +1,4 @@
-//! The meta that a restored tablet is to have, from a manifest record or from a peer's description. Pure.
+//! Builds the meta of a restored tablet, from a manifest record or a peer's meta. Pure.
 
 use crate::tablet::layout::META;
 use crate::tablet::provenance::Piece;
@@ -12,13 +12,13 @@ use coffer_table::Schema;
 use coffer_table::schema::RestoreSchema;
 use std::collections::HashSet;
 
-/// A tablet to be made.
+/// A tablet to restore.
 #[derive(Debug)]
 pub(super) struct Wanted {
     pub(super) meta: TabletMeta,
-    /// The schema that its files must be rewritten for.
+    /// The schema to convert the files to, if they need conversion.
     pub(super) convert_to: Option<Schema>,
-    /// Whether a peer has rewritten the files, so that they are not the snapshot's any more.
+    /// Whether a peer has converted the files, so that they differ from the snapshot's.
     pub(super) converted: bool,
 }
 
@@ -54,7 +54,7 @@ impl Wanted {
     }
 }
 
-/// Describes a tablet that has exactly the rowsets of its snapshot.
+/// The provenance of a tablet that has exactly the rowsets of its snapshot.
 pub(super) fn provenance_of(meta: &TabletMeta) -> Result<Provenance> {
     let mut pieces = Vec::new();
     for rowset in meta.rowsets.iter().filter(|rowset| !rowset.files.is_empty()) {
@@ -69,7 +69,7 @@ pub(super) fn provenance_of(meta: &TabletMeta) -> Result<Provenance> {
     Ok(Provenance { version: meta.version, pieces, ..Provenance::default() })
 }
 
-/// The meta of the restored tablet: new ids, the rowsets as they were.
+/// The meta of the restored tablet: new ids and unchanged rowsets.
 pub(super) fn new_meta(target: &v1::RestoreTablet, schema: Schema, record: &TabletRecord) -> Result<TabletMeta> {
     if record.version != target.version {
         return Err(Error::corrupt(format!(
@@ -111,7 +111,7 @@ fn rowset(record: &RowsetRecord) -> Result<Rowset> {
         to: record.end_version,
         rows: record.rows,
         files: record.files.iter().map(file).collect::<Result<_>>()?,
-        // Nobody asks a restored tablet for a version before the one it was restored at.
+        // A restored tablet is never read at a version before the restored one.
         emptied: false,
     })
 }
@@ -127,7 +127,7 @@ fn check_file_names(meta: &TabletMeta) -> Result<()> {
     Ok(())
 }
 
-/// A manifest comes from outside: its names must stay in the tablet's directory and not hide its meta.
+/// A manifest is untrusted input: its file names must stay inside the tablet's directory and not collide with the meta.
 fn check_file_name(name: &str) -> Result<()> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if name != META && !name.starts_with('.') && (1..=200).contains(&name.len()) && name.bytes().all(plain) {

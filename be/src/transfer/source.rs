@@ -1,4 +1,4 @@
-//! Snapshots of a job as upload tasks see them: which files, where on disk, and what the manifest will say of each.
+//! A job's snapshots as upload tasks see them: the files, their paths and their manifest records.
 
 use crate::snapshot::bundle::{Size, TabletSnapshot, bundles};
 use crate::tablet::{DataFile, Deletion, Rowset, TabletMeta, TabletStore};
@@ -13,15 +13,16 @@ use std::collections::{BTreeMap, HashMap};
 /// One tablet's snapshot.
 #[derive(Debug)]
 pub(super) struct Source {
-    /// Where its files are.
+    /// The snapshot, which locates the files.
     snapshot: TabletSnapshot,
-    /// What the manifest says; where the blobs are is filled in while they are uploaded.
+    /// The manifest record; blob locations are filled in during the upload.
     pub(super) record: TabletRecord,
-    /// Tablets that age out on different turns get different packs, so that each pack is freed as a whole.
+    /// The tablet's [`reuse::turn_of`], if it may shed overwritten rows. Tablets with different turns get different
+    /// packs, so that each pack is freed as a whole.
     turn: Option<u64>,
 }
 
-/// A file in a list of sources.
+/// The position of a file in a list of sources.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FileAt {
     tablet: u32,
@@ -69,7 +70,7 @@ pub(super) fn plan(meta: &TabletMeta, bases: Option<&Bases>) -> Result<TabletRec
     }
 }
 
-/// The files of a planned record that must be uploaded.
+/// The total size of the files in a planned record that must be uploaded.
 pub(super) fn new_size(record: &TabletRecord) -> Size {
     let mut size = Size::default();
     for file in record.files().filter(|file| reuse::is_new(file)) {
@@ -122,24 +123,22 @@ pub(super) fn packs(sources: &[Source], target: u64) -> Vec<Vec<FileAt>> {
     packs
 }
 
-/// The record of a file.
 pub(super) fn record(sources: &[Source], at: FileAt) -> &FileRecord {
     &sources[at.tablet as usize].record.rowsets[at.rowset as usize].files[at.file as usize]
 }
 
-/// The tablet and the name of a file.
+/// The tablet id and name of a file.
 pub(super) fn name(sources: &[Source], at: FileAt) -> (u64, String) {
     (sources[at.tablet as usize].record.tablet_id, record(sources, at).name.clone())
 }
 
-/// What the packer must know of a file.
 pub(super) fn pack_file(sources: &[Source], at: FileAt) -> Result<PackFile> {
     let record = record(sources, at);
     let path = sources[at.tablet as usize].snapshot.file_path(&record.name);
     Ok(PackFile { path, bytes: record.length, checksum: record.checksum()? })
 }
 
-/// Note where a file's bytes went.
+/// Record the pack and offset of an uploaded file.
 pub(super) fn place(sources: &mut [Source], at: FileAt, pack: &PackId, offset: u64) {
     let record = &mut sources[at.tablet as usize].record.rowsets[at.rowset as usize].files[at.file as usize];
     record.pack = Bytes::copy_from_slice(pack.as_bytes());

@@ -20,7 +20,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-/// What the tablets of one run of a task share.
+/// State shared by all tablets in one run of a download task.
 #[derive(Clone)]
 pub(super) struct Staging {
     pub(super) ctx: TaskContext,
@@ -40,12 +40,12 @@ pub(super) struct Staged {
     pub(super) missing_bytes: u64,
     disk: Arc<Disk>,
     convert_to: Option<Schema>,
-    /// Room on its disk that others should not count on.
+    /// Reserves the tablet's space on its disk, as a hint to other batches.
     _promise: Promise,
 }
 
 impl Staging {
-    /// Makes the temporary directory, with the files that donors have.
+    /// Create the temporary directory and link the files that donor tablets have.
     pub(super) fn begin(&self, target: &v1::RestoreTablet, wanted: Wanted, room: &Mutex<Room>) -> Result<Staged> {
         let donors = Donor::open(&self.ctx.store, &target.donor_tablet_ids);
         let original = (self.same_lineage && !wanted.converted).then_some(target.source_tablet_id);
@@ -59,7 +59,7 @@ impl Staging {
             let linked = local.get(&file.name).map(|found| link_or_copy(&found.path, &tmp.join(&file.name)));
             match linked {
                 None => missing.push(file.clone()),
-                // The next try does without this donor.
+                // Return a retryable error; the next attempt will not use this donor.
                 Some(Err(error)) if error.kind() == ErrorKind::NotFound => {
                     return Err(Error::unavailable(format!("a local file was removed while it was reused: {error}")));
                 }
@@ -70,7 +70,7 @@ impl Staging {
         Ok(Staged { tmp, meta, missing, missing_bytes, disk, convert_to: wanted.convert_to, _promise: promise })
     }
 
-    /// All files are there: writes the meta, and adds the rename that completes the tablet to the batch of its disk.
+    /// Called once all files are present. Writes the meta and adds the tablet's final rename to its disk's batch.
     pub(super) fn finish(&self, staged: &mut Staged, batches: &mut BTreeMap<PathBuf, Batch>) -> Result<()> {
         let Staged { tmp, meta, missing, disk, convert_to, .. } = staged;
         let is_wider = has_wider_file(tmp, meta).context(|| format!("check the files of tablet {}", meta.tablet_id))?;
@@ -83,7 +83,7 @@ impl Staging {
                 verified::insert(&fs::metadata(&path).context(|| format!("look at {}", path.display()))?, file);
             }
         }
-        // With a boundary after every rowset nothing is merged. The first load replaces the boundaries.
+        // On a standby, a boundary after every rowset prevents compaction until the first load replaces the boundaries.
         meta.boundaries = meta.rowsets.iter().filter(|_| self.standby).map(|rowset| rowset.to).collect();
         let path = meta_file(tmp);
         fs::write(&path, meta.encode()?).context(|| format!("write {}", path.display()))?;
@@ -93,7 +93,7 @@ impl Staging {
     }
 }
 
-/// Checks the column types of all files, wherever they came from. Returns whether one must be narrowed to the snapshot's schema.
+/// Check the column types of all files, fetched or reused. Returns whether one is wider than the snapshot's schema.
 fn has_wider_file(dir: &Path, meta: &TabletMeta) -> Result<bool> {
     let origin = Directory(dir.to_owned());
     meta.files().try_fold(false, |found, file| Ok(has_wider_column(&origin, file, &meta.schema)? || found))
@@ -110,7 +110,7 @@ fn choose_disk(meta: &TabletMeta, local: &HashMap<String, LocalFile>, room: &mut
         .map_or_else(|| room.take(meta.bytes()), Ok)
 }
 
-/// A file on another file system, or with too many links, is copied.
+/// Hard-link a file, or copy it if it is on another file system or has too many links.
 fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
     let copy = || std::io::copy(&mut fs::File::open(from)?, &mut fs::File::create_new(to)?).map(drop);
     fs::hard_link(from, to)
@@ -118,7 +118,7 @@ fn link_or_copy(from: &Path, to: &Path) -> Result<()> {
         .context(|| format!("link or copy {} to {}", from.display(), to.display()))
 }
 
-/// Space on the disks, less what this batch has planned and not written yet; and what others had promised to write before it.
+/// For each disk: the free space minus this batch's planned writes, and the bytes reserved by other batches.
 pub(super) struct Room {
     disks: Vec<(Arc<Disk>, u64, u64)>,
 }
@@ -128,7 +128,7 @@ impl Room {
         Room { disks: store.usable_disks().map(|disk| (disk.clone(), disk.room(), disk.promised_bytes())).collect() }
     }
 
-    /// This disk, if `bytes` fit on it.
+    /// Reserve `bytes` on this disk, if they fit.
     fn take_on(&mut self, wanted: &Arc<Disk>, bytes: u64) -> Option<(Arc<Disk>, Promise)> {
         let (disk, left, _) =
             self.disks.iter_mut().find(|(disk, left, _)| Arc::ptr_eq(disk, wanted) && *left >= bytes)?;
@@ -136,8 +136,8 @@ impl Room {
         Some((disk.clone(), disk.promise(bytes)))
     }
 
-    /// The disk with the most space left, if `bytes` fit. What other batches have promised to write counts where there is a
-    /// choice; it is no reason to refuse, as some of it may be written by now.
+    /// Reserve `bytes` on the disk with the most space left. Reservations of other batches affect the choice but never
+    /// cause a failure, because some of those bytes may already be written.
     fn take(&mut self, bytes: u64) -> Result<(Arc<Disk>, Promise)> {
         let best =
             |(_, left, promised): &&mut (Arc<Disk>, u64, u64)| (*left >= bytes, left.saturating_sub(*promised), *left);

@@ -1,9 +1,10 @@
-//! Finds the rowsets of a local tablet that have the same rows as other files of a snapshot. Pure.
+//! Finds local rowsets that hold the same rows as a snapshot's rowsets, but in different files. Pure.
 //!
-//! A rowset's rows depend only on its version range, so both tablets are cut into *spans*, the smallest ranges that no rowset of
-//! either crosses. The donor's side of a span may replace the snapshot's only with one of two proofs:
+//! A rowset's rows depend only on its version range, so both tablets are cut into *spans*, the smallest ranges that no
+//! rowset of either crosses. The local (donor) tablet's rowsets in a span may replace the snapshot's only with one of
+//! two proofs:
 //!
-//! - *lineage*: the donor is the very tablet that was backed up, and the backup history vouches for that;
+//! - *lineage*: the backup history confirms that the donor is the tablet that was backed up;
 //! - *provenance*: the donor was restored from files with the same hashes, and the same DELETEs, in that span.
 
 use crate::tablet::meta::FIRST_VERSION;
@@ -13,9 +14,9 @@ use std::collections::{BTreeMap, HashSet};
 /// A range of versions that can be taken from the donor.
 #[derive(Debug)]
 pub(super) struct Span<'a> {
-    /// The wanted tablet's rowsets in it.
+    /// The wanted tablet's rowsets in the span.
     replaced: Vec<&'a Rowset>,
-    /// The donor's.
+    /// The donor's rowsets in the span.
     taken: Vec<&'a Rowset>,
     /// The donor's DELETEs that its rowsets need.
     deletes: Vec<&'a Deletion>,
@@ -41,8 +42,8 @@ fn occupied(meta: &TabletMeta) -> impl Iterator<Item = &Rowset> {
     meta.rowsets.iter().filter(|rowset| !rowset.is_vacant())
 }
 
-/// The spans in which `donor` has other files than `wanted`, and provably the same rows. `same_lineage` promises that `wanted`
-/// was backed up from this very tablet.
+/// The spans in which `donor` provably has the same rows as `wanted`, but in different files. `same_lineage` means that
+/// `wanted` is a backup of `donor`.
 pub(super) fn spans<'a>(wanted: &'a TabletMeta, donor: &'a TabletMeta, same_lineage: bool) -> Vec<Span<'a>> {
     // A merge under a later schema may have dropped or widened a column.
     let by_lineage = same_lineage && donor.schema.past.changes <= wanted.schema.past.changes;
@@ -87,7 +88,7 @@ fn cut(wanted: &TabletMeta, donor: &TabletMeta) -> Vec<(u64, u64)> {
     spans
 }
 
-/// `wanted` with the donor's side of these spans.
+/// `wanted`, with its rowsets in these spans replaced by the donor's.
 pub(super) fn apply(wanted: &TabletMeta, spans: &[Span<'_>]) -> TabletMeta {
     let mut meta = wanted.clone();
     if spans.is_empty() {

@@ -1,5 +1,5 @@
-//! From tablets to a repository and back, through every task of a backup and a restore, on a local store: the whole path,
-//! each step repeated, damage on both sides, and what is missing.
+//! Runs every backup and restore task against a local store: the full round trip, repeated steps, damage on either
+//! side, and missing data.
 
 mod sources;
 
@@ -69,7 +69,7 @@ impl Backend {
             .unwrap()
     }
 
-    /// One load: rows for some tablets, the next version for all.
+    /// Run one load: writes rows to some tablets and publishes `version` for all.
     fn load(&self, transaction: u64, version: u64, rows: &[(u64, &[i32])]) {
         let store = &self.ctx.store;
         let mut writer = LoadWriter::begin(store, transaction).unwrap();
@@ -177,7 +177,6 @@ impl Backend {
         found.remove(0)
     }
 
-    /// What the snapshot of a tablet says of it.
     fn made(&self, tablet: u64) -> TabletMeta {
         self.snapshot(tablet).meta().unwrap()
     }
@@ -198,7 +197,7 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
 
 const ALL: [(u64, u64); 3] = [(10, 3), (11, 3), (12, 3)];
 
-/// Snapshots of all three, uploaded; the name of the manifest part.
+/// Snapshot and upload all three tablets. Returns the name of the manifest part.
 async fn backed_up(backend: &Backend) -> String {
     backend.load_three();
     assert!(backend.make(&ALL).await.failures.is_empty());
@@ -217,7 +216,7 @@ async fn what_was_backed_up_is_restored_and_every_step_may_be_repeated() {
     let made = backend.make(&ALL).await;
     assert_eq!((made.files, made.rows, made.failures.len()), (3, 6, 0));
     assert_eq!(backend.make(&ALL).await, made);
-    // What is loaded later is not in it.
+    // Rows loaded later are not in the snapshot.
     backend.load(3, 4, &[(10, &[99])]);
     let uploaded = backend.upload(&[10, 11, 12]).await.unwrap();
     assert_eq!((uploaded.tablets, uploaded.blobs, uploaded.rows, uploaded.bytes), (3, 3, 6, made.bytes));
@@ -225,7 +224,7 @@ async fn what_was_backed_up_is_restored_and_every_step_may_be_repeated() {
     let progress = backend.ctx.progress.get();
     assert_eq!((progress.bytes_done, progress.files_done), (made.bytes, 3));
     assert_eq!((progress.bytes_total, progress.files_total), (made.bytes, 3));
-    // Also after a restart of the backend: the answer comes from the disk, nothing is sent again.
+    // A repeated upload reads its result from disk and sends nothing, so this also holds after a restart.
     let packs = backend.packs();
     assert_eq!(backend.upload(&[10, 11, 12]).await.unwrap(), uploaded);
     assert_eq!(backend.packs(), packs);
@@ -261,7 +260,7 @@ async fn a_tablet_that_was_moved_but_not_put_in_force_is_so_the_next_time() {
     let backend = Backend::new().await;
     let manifest = backed_up(&backend).await;
     backend.download(&manifest, &ALL).await.unwrap();
-    // The run before failed between the rename and the sync.
+    // Simulate an earlier run that failed between the rename and the sync.
     let layouts = backend.ctx.store.disks().iter().map(|disk| disk.layout().clone());
     let layout = layouts.into_iter().find(|layout| layout.restore_tablet(RESTORE, 110).exists()).unwrap();
     std::fs::create_dir_all(layout.tablet(110).parent().unwrap()).unwrap();
@@ -284,7 +283,7 @@ async fn a_tablet_that_cannot_be_linked_does_not_stop_the_others() {
     let expected = [(11, "CORRUPT"), (12, "CONFLICT"), (77, "NOT_FOUND")];
     assert_eq!(failures, expected.map(|(tablet, kind)| (tablet, kind.to_owned())));
     assert_eq!(bad(&backend), [11], "what is only behind, or not here, is no damage");
-    // Another version for the same job replaces what was made.
+    // A snapshot of another version for the same job replaces the earlier one.
     assert_eq!(backend.make(&[(10, 2)]).await.rows, 3);
     assert_eq!(backend.made(10), backend.meta(10).at(2).unwrap());
 }
@@ -298,14 +297,14 @@ async fn a_rotten_file_never_gets_into_the_repository() {
     let path = tablet.file_path(&tablet.meta().rowsets[1].files[0].name);
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[50] ^= 1;
-    // The snapshot is a hard link, so both see it.
+    // The snapshot is a hard link, so the damage affects both it and the tablet.
     std::fs::write(&path, bytes).unwrap();
     let error = backend.upload(&[11]).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Corrupt);
     assert!(error.message().contains(path.file_name().unwrap().to_str().unwrap()), "{error}");
     assert!(backend.packs().is_empty());
     assert_eq!(backend.ctx.progress.get().bytes_done, 0);
-    // It is told and repaired, like damage that a scan meets; the others are served.
+    // The damaged tablet is marked bad for repair, as after a scan; the others are still served.
     assert_eq!(bad(&backend), [11]);
     assert!(backend.ctx.store.tablet(10).is_some());
 }
@@ -317,7 +316,7 @@ async fn rot_of_a_file_that_was_replaced_blames_nobody() {
     backend.make(&ALL).await;
     let tablet = backend.ctx.store.tablet(11).unwrap();
     let name = tablet.meta().rowsets[1].files[0].name.clone();
-    // The snapshot's copy alone is bad: the tablet has the bytes that were written.
+    // Corrupt only the snapshot's copy; the tablet's file stays intact.
     let linked = backend.snapshot(11).file_path(&name);
     let mut bytes = std::fs::read(&linked).unwrap();
     bytes[50] ^= 1;
@@ -347,7 +346,7 @@ async fn a_store_that_fails_now_and_then_is_tried_again() {
     let backend = Backend::new().await;
     backend.load_three();
     let made = backend.make(&ALL).await;
-    // The first put of a pack and of the manifest fails; the first look at a pack does too, when the pack is there.
+    // Fail the first put of a pack and of the manifest, and the first lookup of a pack that exists.
     let seen = std::sync::Mutex::new(HashSet::new());
     let faulty = Faulty::new(backend.store(), move |call| {
         let kind = if call.path.contains("/packs/") { "pack" } else { "other" };
@@ -379,7 +378,6 @@ async fn links_of_uploaded_tablets_go_and_those_of_others_stay() {
         snapshot::release::unlink(&backend.ctx, work).await.unwrap();
         assert_eq!((links(10), links(11)), (0, 1));
     }
-    // The tablet itself has lost nothing.
     let tablet = backend.ctx.store.tablet(10).unwrap();
     assert!(tablet.meta().files().all(|file| tablet.file_path(&file.name).exists()));
     backend.upload(&[11]).await.unwrap();
@@ -390,7 +388,7 @@ async fn a_repeated_upload_sends_only_what_is_not_stored() {
     let backend = Backend::new().await;
     backend.load_three();
     let made = backend.make(&ALL).await;
-    // A pack for each file.
+    // One pack per file.
     let work = || v1::UploadSnapshot { pack_target_bytes: 1, ..backend.upload_work(&[10, 11, 12]) };
     let refuses = |call: &coffer_store::faulty::Call| call.operation == "put" && call.path.contains("__manifest_");
     let faulty = Faulty::new(backend.store(), move |call| refuses(call).then(|| Error::denied("no manifest")));
@@ -400,7 +398,7 @@ async fn a_repeated_upload_sends_only_what_is_not_stored() {
     let before = backend.packs();
     assert_eq!(before.len(), 3);
     std::fs::remove_file(&before[0]).unwrap();
-    // As after a restart: only what is on disk is known.
+    // Simulate a restart: only the state on disk is left.
     let ctx = TaskContext { progress: ProgressSink::default(), ..backend.ctx.clone() };
     let repository = Repository::open(backend.store(), NAME).await.unwrap();
     let uploaded = upload::upload(&ctx, repository, work()).await.unwrap();
@@ -430,7 +428,7 @@ async fn damage_in_the_repository_is_found_by_name() {
     assert_eq!(backend.download(&manifest, &ALL).await.unwrap_err().kind(), ErrorKind::NotFound);
     std::fs::write(&pack, good).unwrap();
     backend.download(&manifest, &ALL).await.unwrap();
-    // Nothing half-made stays behind a run that ends well.
+    // A successful run leaves no temporary files.
     let left =
         files_below(&backend.dir.path().join("d1")).into_iter().chain(files_below(&backend.dir.path().join("d2")));
     assert_eq!(left.filter(|path| path.display().to_string().contains(".tmp/")).count(), 0);
@@ -485,7 +483,7 @@ async fn a_cancelled_task_stops() {
 async fn what_other_runs_left_or_other_tables_hold_is_told_apart() {
     let backend = Backend::new().await;
     backend.load_three();
-    // Half a snapshot under its final name, and what a run that was killed leaves.
+    // A partial bundle under a final name, and the leftovers of a killed run.
     for disk in backend.ctx.store.disks() {
         for path in ["9-12-x", "9-12-y.tmp"].map(|name| disk.layout().snapshot_job(JOB).join(name)) {
             std::fs::create_dir_all(&path).unwrap();
@@ -504,7 +502,7 @@ async fn what_other_runs_left_or_other_tables_hold_is_told_apart() {
 
     assert!(backend.make(&[(11, 3)]).await.failures.is_empty());
     let manifest = backend.upload(&[11]).await.unwrap().manifest;
-    // Tablet 110 of table 1 is in force already: it is not what the restore of table 7 wants.
+    // Tablet 110 is already active in table 1, so it conflicts with the restore of table 7.
     backend.load(9, 2, &[(110, &[])]);
     let error = backend.download(&manifest, &[(10, 3)]).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Conflict, "{error}");
@@ -517,7 +515,7 @@ async fn an_upload_is_not_done_when_something_went_after_it_was_stored() {
         let backend = Backend::new().await;
         backend.load_three();
         backend.make(&ALL).await;
-        // It goes once the last object is stored.
+        // Delete the objects of this kind once the last object is stored.
         let (stored, repo) = (AtomicBool::new(false), backend.repo());
         let faulty = Faulty::new(backend.store(), move |call| {
             let is_last = call.operation == "put" && call.path.contains("__manifest_");

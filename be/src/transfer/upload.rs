@@ -1,12 +1,12 @@
-//! Upload the snapshots of a job: plan packs, stream several at once, then write one manifest part.
+//! Uploads a job's snapshots: plans packs, streams several concurrently, then writes one manifest part.
 //!
-//! Every local file is read once: hashed while it is sent, and refused when it is not what was written; the tablet is bad
-//! from then on, as when a scan or the scrub meets the damage. Tablets are taken
-//! in batches, so that memory does not grow with the size of a task.
+//! Each local file is read once and hashed while it is sent. A mismatch fails the upload and marks the tablet bad, as
+//! in a scan or scrub. Tablets are processed in batches, so memory does not grow with the size of a task.
 //!
-//! The last thing done is a small local file, `snapshot/<job>/part-<n>.json`, with the result; a repeat after it answers from the
-//! file. Before it, each pack that is stored is noted (`notes`), so that a repeat sends the others only, under new names. What a
-//! try left without a note is in the job's pack folder, and goes away with the job if it fails, or stays unused if it succeeds.
+//! The last step writes the result to `snapshot/<job>/part-<n>.json`, and a repeated task replies from that file. Until
+//! then each stored pack is checkpointed (`notes`), so a retry sends only the other packs, under new names. Packs that
+//! were stored but not checkpointed stay in the job's pack folder: they are removed if the job fails, and remain unused
+//! if it succeeds.
 
 use crate::snapshot::bundle::{Size, TabletSnapshot};
 use crate::sync;
@@ -115,7 +115,7 @@ struct Uploader<'a> {
 }
 
 impl Uploader<'_> {
-    /// Upload all tablets and write the manifest part to `spool`; also the packs.
+    /// Upload the packs of all tablets and write the manifest part to `spool`.
     async fn tablets(&self, tablets: &[u64], spool: &Path) -> Result<Sent> {
         let snapshots = self.find(tablets).await?;
         let mut size = Size::default();
@@ -154,13 +154,12 @@ impl Uploader<'_> {
         Ok(Sent { written, packs, new_bytes })
     }
 
-    /// The snapshots of the tablets, in the same order.
     async fn find(&self, tablets: &[u64]) -> Result<Vec<TabletSnapshot>> {
         let (store, job, tablets) = (Arc::clone(&self.ctx.store), self.job, tablets.to_vec());
         blocking("snapshots", move || source::find(&store, job, &tablets)).await
     }
 
-    /// Upload the new files of these tablets and note where they went; also the packs.
+    /// Upload the new files of these tablets and record their locations. Also returns the packs.
     async fn batch(&self, mut sources: Vec<Source>) -> Result<(Vec<Source>, Vec<Stored>)> {
         let from = &sources;
         let places: Vec<(Stored, Vec<(FileAt, u64)>)> = stream::iter(source::packs(from, self.target))
@@ -177,7 +176,7 @@ impl Uploader<'_> {
         Ok((sources, packs))
     }
 
-    /// One pack, and where its files are in it. Uploaded, unless an earlier try did that.
+    /// Upload one pack unless an earlier attempt stored it. Returns the pack and the offsets of its files.
     async fn pack(&self, sources: &[Source], pack: Vec<FileAt>) -> Result<(Stored, Vec<(FileAt, u64)>)> {
         let files = pack.iter().map(|at| source::pack_file(sources, *at)).collect::<Result<Vec<PackFile>>>()?;
         let content = notes::content(&files);
@@ -193,7 +192,7 @@ impl Uploader<'_> {
         Ok((Stored { id, bytes: packed_bytes(&files) }, places))
     }
 
-    /// The pack with this content that an earlier try stored, if it is still there.
+    /// The pack with this content that an earlier attempt stored, if it still exists.
     async fn stored(&self, content: &Checksum, files: &[PackFile]) -> Result<Option<PackId>> {
         let Some(id) = self.notes.find(content) else { return Ok(None) };
         let is_there = Policy::STORE.run(|| self.repository.has_pack(&id, packed_bytes(files))).await?;
@@ -203,7 +202,7 @@ impl Uploader<'_> {
         Ok(is_there.then_some(id))
     }
 
-    /// Upload a pack; a transient failure starts it again under a new name.
+    /// Upload a pack. After a transient failure, retry under a new name.
     async fn send_pack(&self, sources: &[Source], pack: &[FileAt], files: &[PackFile]) -> Result<PackId> {
         // The semaphore is never closed.
         let _slot = PACK_SLOTS.acquire().await.map_err(|error| Error::bug(error.to_string()))?;
@@ -216,7 +215,8 @@ impl Uploader<'_> {
         sent
     }
 
-    /// Bad bytes were met: those of tablets here make their tablets bad, so that they are told and repaired.
+    /// After a corrupt or missing file, verify the pack's files in their tablets, so that a damaged tablet is reported
+    /// and repaired.
     async fn blame(&self, sources: &[Source], pack: &[FileAt]) -> Result<()> {
         let files: Vec<(u64, String)> = pack.iter().map(|at| source::name(sources, *at)).collect();
         let store = Arc::clone(&self.ctx.store);
@@ -224,7 +224,7 @@ impl Uploader<'_> {
             for (tablet, name) in files {
                 let Some(tablet) = store.tablet(tablet) else { continue };
                 let meta = tablet.meta();
-                // The first one ends the upload, others are found by the next.
+                // Stop at the first damaged file; the next upload finds any others.
                 if meta
                     .files()
                     .find(|file| file.name == name)
@@ -252,10 +252,11 @@ impl Uploader<'_> {
             Err(error) => {
                 attempt.take_back();
                 if error.kind() == ErrorKind::AlreadyExists {
-                    // Not known to be this one's: it stays, and the name is drawn again.
+                    // The existing object may not be ours, so leave it and retry under a new name.
                     return Err(Error::unavailable(error.message()));
                 }
-                // It may be there in full with only the answer lost; unused, it would stay as long as the snapshot.
+                // Only the reply may have been lost. Delete the pack, or it would waste space for the snapshot's
+                // lifetime.
                 if let Err(left) = self.repository.delete_pack(&id).await {
                     tracing::warn!(pack = %id, error = %left, "unused pack stays in the repository");
                 }
@@ -264,8 +265,8 @@ impl Uploader<'_> {
         }
     }
 
-    /// Confirm that everything is stored: files written to an unmounted mount point are hidden once it is mounted again.
-    /// The next attempt sends what is missing.
+    /// Confirm that everything is stored: files written while the repository was unmounted are hidden once it is
+    /// remounted. The next attempt sends what is missing.
     async fn check(&self, manifest: &WrittenPart, packs: &[Stored]) -> Result<()> {
         let packs: Vec<(PackId, u64)> = packs.iter().map(|pack| (pack.id, pack.bytes)).collect();
         self.repository.check_there().await?;
@@ -281,7 +282,6 @@ impl Uploader<'_> {
         Err(Error::unavailable(format!("'{name}' was stored and is gone from the repository; it is sent again")))
     }
 
-    /// Upload the manifest part.
     async fn manifest(&self, written: &WrittenPart, spool: &Path) -> Result<()> {
         let put = || async {
             let file = tokio::fs::File::open(spool).await.context(|| format!("open {}", spool.display()))?;
@@ -294,7 +294,7 @@ impl Uploader<'_> {
     }
 }
 
-/// How many of these tablets are taken at once.
+/// The number of tablets in the next batch.
 fn batch_length(snapshots: &[TabletSnapshot], bases: Option<&Bases>) -> usize {
     let mut files = 0;
     let full = snapshots.iter().position(|snapshot| {
@@ -304,13 +304,13 @@ fn batch_length(snapshots: &[TabletSnapshot], bases: Option<&Bases>) -> usize {
     full.map_or(snapshots.len(), |last| last + 1)
 }
 
-/// Progress of one try at a pack. The body reads ahead in a thread of its own, which may go on for a moment after the try
-/// has failed; what it reads then no longer counts. The last [`ON_THE_WAY_BYTES`] read may still be in memory here and in
-/// the connection: they count when the pack is stored, so that a slow storage does not look fast.
+/// Progress of one attempt to upload a pack. The body's read-ahead thread may run briefly after a failure; those reads
+/// are not counted. The last [`IN_FLIGHT_BYTES`] read may still be buffered, so they count only once the pack is
+/// stored; otherwise slow storage would look fast.
 #[derive(Clone)]
 struct Attempt {
     progress: ProgressSink,
-    /// Bytes read so far; `None` once the try has ended.
+    /// Bytes read so far; `None` once the attempt has ended.
     read: Arc<Mutex<Option<u64>>>,
 }
 
@@ -327,7 +327,7 @@ impl Attempt {
         }
     }
 
-    /// All of it is stored.
+    /// The pack is stored: count its remaining bytes.
     fn done(&self) {
         if let Some(read) = sync::lock(&self.read).take() {
             self.progress.add(read - counted(read), 0);
@@ -341,24 +341,24 @@ impl Attempt {
     }
 }
 
-/// How many of so many bytes read have surely left.
+/// How many of `read` bytes have certainly left the local buffers.
 fn counted(read: u64) -> u64 {
     read.saturating_sub(ON_THE_WAY_BYTES)
 }
 
 /// The local files of one upload task.
 struct LocalPart {
-    /// BLAKE3 of what the task asks for: a result is only good for the same request.
+    /// BLAKE3 of the task's request; a saved result is valid only for the same request.
     request: Checksum,
-    /// The result.
+    /// The result file.
     path: PathBuf,
-    /// The packs that are stored.
+    /// The checkpoint file of stored packs.
     notes: PathBuf,
-    /// The manifest part while its name is not known.
+    /// The temporary file for the manifest part, until its name is known.
     spool: PathBuf,
 }
 
-/// What the result file holds.
+/// The contents of the result file.
 #[derive(Debug, Serialize, Deserialize)]
 struct Done {
     request: Checksum,
@@ -403,7 +403,7 @@ impl LocalPart {
             folder.map(|()| std::fs::read(&path).ok())
         });
         let Some(bytes) = read.await? else { return Ok(None) };
-        // A result that cannot be read was cut by a crash: upload again.
+        // An unreadable result was truncated by a crash, so upload again.
         let Ok(done) = serde_json::from_slice::<Done>(&bytes) else { return Ok(None) };
         let valid = done.request == self.request
             && repository.has_manifest(snapshot, &done.manifest, done.manifest_bytes).await?;

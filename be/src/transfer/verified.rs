@@ -1,7 +1,8 @@
-//! Files of standby tablets that a restore has hashed, so that the time of the next one does not grow with the database.
+//! Caches which files of standby tablets a restore has hashed, so that the next restore's time does not grow with the
+//! database.
 //!
-//! A file is known by its inode, which its hard links share. It is hashed again after a modification, after a restart, and
-//! when its entry expires. Entries expire at different times, so that no single restore hashes everything.
+//! Files are identified by inode, which hard links share. A file is hashed again after a modification, after a restart,
+//! and when its entry expires. Expiry times are spread out, so that no single restore hashes everything.
 
 use crate::sync;
 use crate::tablet::DataFile;
@@ -11,12 +12,10 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// Most files that are remembered.
 const MAX_FILES: usize = 1 << 20;
-/// An entry lasts from one hour to this many.
+/// Maximum lifetime of an entry in hours; the minimum is one hour.
 const MAX_HOURS: u64 = 24;
 
-/// When each entry expires.
 static EXPIRY: Mutex<BTreeMap<[u8; 32], Instant>> = Mutex::new(BTreeMap::new());
 
 fn key(stat: &Metadata, file: &DataFile) -> [u8; 32] {
@@ -32,7 +31,7 @@ pub(super) fn contains(stat: &Metadata, file: &DataFile) -> bool {
     sync::lock(&EXPIRY).get(&key(stat, file)).is_some_and(|expiry| Instant::now() < *expiry)
 }
 
-/// The file with this `stat` has the hash of `file`.
+/// Record that the file with this `stat` has the hash of `file`.
 pub(super) fn insert(stat: &Metadata, file: &DataFile) {
     let key = key(stat, file);
     let seconds =

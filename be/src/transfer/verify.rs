@@ -46,7 +46,7 @@ async fn find_suspects(
     Ok(v1::PacksChecked { suspects, damage: String::new() })
 }
 
-/// Returns the damage that remains.
+/// Rewrite damaged packs from local files. Returns the damage that remains.
 async fn repair(
     ctx: &TaskContext,
     repository: &Repository,
@@ -65,7 +65,7 @@ async fn repair(
         match repository.rebuild_pack(pack, &found, &sources, spool).await {
             Ok(true) => remaining.extend(repository.diagnose(pack).await?),
             Ok(false) => remaining.push(found),
-            // Trouble with this pack alone. The others may still be repaired.
+            // The error affects only this pack, so continue with the others.
             Err(error) if matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::Conflict | ErrorKind::Invalid) => {
                 found.problem = format!("the repair failed: {error}");
                 remaining.push(found);

@@ -1,4 +1,4 @@
-//! A frontend of a hundred lines and backends in this process.
+//! A minimal mock frontend, and in-process backends.
 
 #![allow(dead_code, unreachable_pub, reason = "a module of each test, which uses a part of it")]
 
@@ -148,12 +148,12 @@ impl Backend {
         Ok(rows)
     }
 
-    /// One connection, as frontends have for all their scans.
+    /// A connection like the one that a frontend shares among its scans.
     pub fn scans(&self) -> Channel {
         channel::connect_scans(&self.grpc()).unwrap()
     }
 
-    /// Begin to read both tablets.
+    /// Start a scan of both tablets.
     pub async fn open_scan(
         &self,
         connection: &Channel,
@@ -285,7 +285,7 @@ impl Frontend {
         tokio::time::timeout(WAIT, wait).await.expect("in time")
     }
 
-    /// Run one task to its end.
+    /// Run one task to completion.
     pub async fn task(&self, backend: u64, work: Work) -> Result<Option<Output>> {
         let (link, id) = {
             let mut inner = self.state.inner.lock().unwrap();
@@ -301,7 +301,7 @@ impl Frontend {
         }
     }
 
-    /// Publish a load everywhere; true when no tablet failed.
+    /// Publish a load on all backends; returns true if no tablet failed.
     pub async fn publish(&self, transaction_id: u64, version: u64) -> bool {
         let tablet = |tablet_id| v1::PublishTablet { tablet_id, version, partition_id: 5, rows_expected: false };
         let publish = v1::PublishVersion {
@@ -319,7 +319,7 @@ impl Frontend {
         done
     }
 
-    /// A full report of a backend that has tablets.
+    /// Wait for a backend's report that lists all tablets.
     pub async fn report_of(&self, backend: u64) -> Vec<v1::TabletStat> {
         self.until(|inner| inner.reports.get(&backend).filter(|tablets| tablets.len() == TABLETS.len()).cloned()).await
     }

@@ -1,4 +1,4 @@
-//! The service `Objects` of broker.proto: bytes of objects, in streams that copy none of them.
+//! The `Objects` service of broker.proto: zero-copy streams of object bytes.
 
 use super::{Service, info};
 use crate::limits::{READ_STREAM_BYTES, SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES};
@@ -21,7 +21,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::server::NamedService;
 
-/// Reads and writes, as gRPC.
+/// The gRPC service for object reads and writes.
 #[derive(Debug, Clone)]
 pub struct Objects(pub Service);
 
@@ -57,7 +57,6 @@ impl Service {
             return Err(to_status(&Error::invalid("a read must say what it reads")));
         };
         let running = self.begin("read", &request.storage, &request.path);
-        // A short range needs no more than itself.
         let cost = if request.length == 0 { READ_STREAM_BYTES } else { request.length.min(READ_STREAM_BYTES) };
         let permit = match self.reads.enter(cost, request.wait_ms, running.patience.is_some()).await {
             Ok(permit) => permit,
@@ -82,7 +81,6 @@ impl Service {
     async fn write(&self, mut messages: Messages<v1::WriteObject>) -> Result<Messages<v1::WriteAnswer>, Status> {
         let open = receive::opening(&mut messages).await.map_err(|error| to_status(&error))?;
         let running = self.begin("write", &open.storage, &open.path);
-        // A short object needs no more than itself.
         let cost = match open.length_hint {
             0 => WRITE_STREAM_BYTES,
             hint => hint.clamp(SMALLEST_WRITE_BYTES, WRITE_STREAM_BYTES),
@@ -103,8 +101,8 @@ impl Service {
         };
         let store = self.store(request.storage).await?;
         let mut body = rechunk(store.get(&request.path, Some(request.offset..end)).await?, MESSAGE_BYTES);
-        // The first bytes go with the head of the answer, so that a small object is one packet; and who waits for an
-        // answer learns of a storage that breaks off before it.
+        // Fetch the first chunk before responding, so that a small object fits in one packet and an early storage
+        // failure is reported within the client's timeout.
         let first = body.try_next().await?;
         Ok(stream::iter(first.map(Ok)).chain(body).boxed())
     }
@@ -120,7 +118,7 @@ impl Service {
     }
 }
 
-/// A put that was announced.
+/// An admitted put whose chunks have not been read yet.
 struct Incoming {
     open: v1::OpenWrite,
     messages: Messages<v1::WriteObject>,
@@ -128,8 +126,8 @@ struct Incoming {
     permit: Permit,
 }
 
-/// The answers to a put: one when its bytes are wanted, one when the object is stored. Polling them drives the put, so
-/// that it ends with the peer that waits for them.
+/// The response stream of a put: ready, then done. Polling it drives the put, so the put is cancelled when the client
+/// disconnects.
 fn progress(
     put: BoxFuture<'static, Result<ObjectInfo>>,
     asked: oneshot::Receiver<()>,

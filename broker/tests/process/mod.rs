@@ -1,4 +1,4 @@
-//! A broker as a process of its own.
+//! Runs a broker as a child process.
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::Result;
@@ -9,10 +9,10 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What anything may take on a loaded machine.
+/// Timeout for any operation, generous enough for a loaded machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
-/// A broker process; ends when dropped.
+/// A broker process, killed when dropped.
 pub(crate) struct Broker {
     pub(crate) address: String,
     child: Child,
@@ -25,7 +25,6 @@ impl Drop for Broker {
     }
 }
 
-/// A location behind the broker at this address.
 #[allow(dead_code, reason = "each test uses a part of it")]
 pub(crate) fn behind(address: &str, location: String, properties: &[(&str, &str)]) -> Result<Arc<dyn Store>> {
     let properties = properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
@@ -34,7 +33,7 @@ pub(crate) fn behind(address: &str, location: String, properties: &[(&str, &str)
 }
 
 impl Broker {
-    /// With these variables, and these lines of configuration besides a budget of 64 MiB.
+    /// Starts a broker with a 64 MiB budget, the variables in `environment`, and the extra configuration lines `more`.
     pub(crate) fn start(environment: &[(&str, &str)], more: &str) -> std::io::Result<Broker> {
         let dir = tempfile::tempdir()?;
         let config = dir.path().join("broker.toml");
@@ -59,13 +58,11 @@ impl Broker {
         Ok(Broker { address, child })
     }
 
-    /// A location behind it.
     #[allow(dead_code, reason = "each test uses a part of it")]
     pub(crate) fn store(&self, location: String, properties: &[(&str, &str)]) -> Result<Arc<dyn Store>> {
         behind(&self.address, location, properties)
     }
 
-    /// Ask it to stop (SIGTERM).
     #[allow(dead_code, reason = "each test uses a part of it")]
     pub(crate) fn terminate(&self) {
         self.signal(Signal::TERM);
@@ -77,7 +74,7 @@ impl Broker {
         rustix::process::kill_process(pid, signal).expect("the broker runs");
     }
 
-    /// How it ended.
+    /// Waits for the process to exit.
     #[allow(dead_code, reason = "each test uses a part of it")]
     pub(crate) async fn ended(&mut self) -> std::io::Result<ExitStatus> {
         let begun = Instant::now();

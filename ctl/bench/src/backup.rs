@@ -1,9 +1,10 @@
-//! BACKUP and RESTORE as a whole, on a cluster of its own, beside other tools that carry the same files to the same
-//! storage in the same run: many small tablets and hard links ([`small`]), big tablets ([`big`]), memory of every process.
+//! End-to-end benchmark of BACKUP and RESTORE on a temporary cluster, against other tools that copy the same files to
+//! the same storage in the same run. It covers many small tablets and hard links ([`small`]), large tablets ([`big`])
+//! and each process's memory.
 //!
-//! Files lie in the page cache for everybody. A backup ends with its objects durable, a restore with its files synced and
-//! in force; nobody syncs what other tools bring down. What came back is compared with what went, outside the time that
-//! counts. The cluster, the folder of the run in the storage and all files go when the run ends, however it ends.
+//! Source files are in the page cache for all tools. A backup ends with its objects durable, and a restore with its
+//! files synced and committed; other tools' downloads are not synced. Results are verified outside the timed section.
+//! The cluster, the run's storage folder and all files are removed however the run ends.
 
 mod big;
 mod proxy;
@@ -28,13 +29,12 @@ use stage::{DATABASE, Stage};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Run the measurements and print them.
 pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
     let mut properties = args.storage.properties.clone();
     let link = Link { latency: Duration::from_millis(args.latency), bytes_per_second: args.connection_rate.0 };
     let _proxy = Proxy::insert(link, &mut properties).await?;
     let place = peers::Place { location: &args.storage.location, properties: &properties, peers_dir: &args.peers_dir };
-    // What is missing is said before anything is made.
+    // Report missing tools before creating anything.
     let peers = peers::find(&args.peers, &place)?;
     let up = UpArgs {
         dir: args.dir.clone(),
@@ -46,7 +46,7 @@ pub(crate) async fn run(args: &BackupBenchArgs) -> Result<()> {
         timeout: common::UP_TIMEOUT_S,
     };
     let root = common::open_store(&args.storage.location, &args.storage.properties)?;
-    // Without merges of files, so that all carry the same ones.
+    // Disable compaction, so that all tools transfer the same files.
     let (home, state) = cluster::create(&up, true).await?;
     let run = format!("bench-backup-{}", std::process::id());
     let measured = interrupt::unless(async {

@@ -1,8 +1,8 @@
-//! Measurements of the main job on a cluster of its own: real tables in, one replica each, then the same bytes by
-//! `cp -r`, through the broker into nothing, by BACKUP, and by RESTORE, all in one run.
+//! Backup and restore benchmark on a temporary cluster. It loads realistic tables with one replica, then moves the same
+//! bytes with `cp -r`, through the broker to a null sink, with BACKUP and with RESTORE.
 //!
-//! The files are warm in the page cache for every contender, and every time ends with the bytes durable: `cp` is
-//! followed by `sync`, a backup is FINISHED only when its files are synced.
+//! Every method finds the files in the page cache, and each timing ends when the bytes are durable: `cp` is followed by
+//! `sync`, and a backup is FINISHED only when its files are synced.
 
 use crate::cli::BenchArgs;
 use crate::common::{forget_peaks, mebibytes, median, seconds};
@@ -20,10 +20,10 @@ use coffer_stdx::{Error, Result};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Backups of an empty table, and there and back again of a small one.
+/// Repetitions of the empty-table backup and of the small-table backup and restore.
 const EMPTY_ROUNDS: u32 = 5;
 
-/// What was measured, one time per round.
+/// Benchmark results, with one duration per round.
 #[derive(Debug, Default)]
 struct Figures {
     bytes: u64,
@@ -37,7 +37,6 @@ struct Figures {
     memory: Vec<Vec<String>>,
 }
 
-/// Run the measurements and print them.
 pub(crate) async fn run(args: &BenchArgs) -> Result<()> {
     let up = UpArgs {
         dir: args.dir.clone().ok_or_else(|| Error::invalid("--dir is missing"))?,
@@ -100,7 +99,7 @@ async fn measure(args: &BenchArgs, home: &Home, state: &State) -> Result<Figures
     Ok(figures)
 }
 
-/// Back up, drop, restore.
+/// Back up the tables, drop them and restore them.
 async fn round_trip(session: &mut Session, state: &State, label: &str, figures: &mut Figures) -> Result<()> {
     forget_peaks(state)?;
     let backup = format!("BACKUP SNAPSHOT bench.{label} TO bench_repo ON (lineitem, orders)");
@@ -122,7 +121,7 @@ async fn round_trip(session: &mut Session, state: &State, label: &str, figures: 
     Ok(())
 }
 
-/// From the statement to the end of its job.
+/// Run a statement and return the time until its job ends.
 async fn timed(session: &mut Session, statement: &str, show: &str) -> Result<Duration> {
     let begun = Instant::now();
     tour::say_and_run(session, statement).await?;
@@ -142,7 +141,7 @@ async fn empty_table(session: &mut Session) -> Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// BACKUP, wait, RESTORE under another name, wait: what an operator waits for when there is next to nothing to move.
+/// Time BACKUP plus RESTORE under another name for a tiny table, which shows the fixed overhead of the jobs.
 async fn small_table(session: &mut Session) -> Result<Vec<Duration>> {
     let create = "CREATE TABLE bench.small_table (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1 \
                   PROPERTIES (\"replication_num\" = \"1\")";

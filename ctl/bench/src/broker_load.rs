@@ -1,8 +1,8 @@
-//! Broker Load against stream loads of the same Parquet files.
+//! Benchmarks Broker Load against stream loads of the same Parquet files.
 //!
-//! The files are those of a one-tablet copy of TPC-H lineitem, in a local directory and in the page cache. Each contender
-//! loads them into a new table, which must then have the copy's checksums. A missed target is printed and does not fail the
-//! command; wrong rows do.
+//! The files come from a one-tablet copy of TPC-H lineitem, and are in a local directory and in the page cache. Each
+//! method loads them into a new table, whose checksums must then match the copy's. A missed target is printed and does
+//! not fail the command; wrong rows do.
 
 use crate::cli::BrokerLoadArgs;
 use crate::common::{self, Wanted, median};
@@ -23,9 +23,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 const TABLE: Table = Table::LineItem;
-/// Loads that fill the copy, so that a small scale has several files too.
+/// Number of loads that fill the copy, so that even a small scale has several files.
 const PARTS: u32 = 8;
-/// As many stream loads at a time per backend as a Broker Load has readers.
+/// Concurrent stream loads per backend; matches the number of readers in a Broker Load.
 const CLIENTS_PER_BACKEND: usize = 2;
 const JOB_LIMIT: Duration = Duration::from_secs(14_400);
 
@@ -35,7 +35,6 @@ enum Contender {
     Stream { clients: usize },
 }
 
-/// Run the benchmark in a new cluster.
 pub(crate) async fn run(args: &BrokerLoadArgs) -> Result<()> {
     if !(0.001..=1_000.0).contains(&args.scale) {
         return Err(Error::invalid("--scale must be from 0.001 to 1000"));
@@ -95,7 +94,7 @@ struct Stage {
 }
 
 impl Stage {
-    /// Fill `original` and copy its Parquet files. Returns their size.
+    /// Fills the database `original` and copies its Parquet files. Returns their size.
     async fn make_files(&mut self, scale: f64, home: &Home, state: &State) -> Result<u64> {
         self.session.query("CREATE DATABASE original").await?;
         self.session.query(&TABLE.create_whole("original", 1, 1)).await?;
@@ -118,7 +117,7 @@ impl Stage {
         Ok(bytes)
     }
 
-    /// From the first request until all rows are visible.
+    /// Times a load from the first request until all rows are visible.
     async fn timed(&mut self, contender: Contender, expected: &[Row]) -> Result<Duration> {
         self.session.query("CREATE DATABASE bench").await?;
         self.session.query(&TABLE.create_whole("bench", self.buckets, 1)).await?;

@@ -1,5 +1,5 @@
-//! A catalog of many tablets: filled through the same statements as ever, then the memory of the frontend, what a snapshot
-//! of the state does to commits, and how long a restart takes, cleanly and after a kill.
+//! Benchmarks a catalog with many tablets, created through ordinary statements. It measures frontend memory, commit
+//! latency during metadata snapshots, and restart time after a clean stop and after a kill.
 
 use crate::cli::CatalogArgs;
 use crate::load::{self, Commit, ms, percentile};
@@ -19,16 +19,15 @@ const DATABASES: u64 = 10;
 const FILL_CLIENTS: usize = 4;
 /// Clients that commit small changes while snapshots are written.
 const COMMIT_CLIENTS: usize = 16;
-/// How often the frontend is asked whether a snapshot is being written.
+/// Interval between checks of whether a snapshot is being written.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How long the wanted snapshots may take to come.
+/// Timeout for the requested number of snapshots to be written.
 const SNAPSHOTS_WITHIN: Duration = Duration::from_secs(600);
 const UP_TIMEOUT_S: u64 = 120;
 /// How long a restart may take before it counts as failed.
 const RESTART_WITHIN: Duration = Duration::from_secs(300);
 const RETRY: Duration = Duration::from_millis(20);
 
-/// On a cluster made for the run and removed afterwards.
 pub(crate) async fn run(args: &CatalogArgs) -> Result<()> {
     let up = UpArgs {
         dir: args.dir.clone(),
@@ -108,8 +107,8 @@ fn memory(node: &Node, when: &str) {
     screen::line(&format!("memory, {when}: {:.0} MiB now, {:.0} MiB at most", mib("VmRSS"), mib("VmHWM")));
 }
 
-/// Small changes from many clients until snapshots were written; the answers that came while one was being written are told
-/// from the others.
+/// Commits small changes from many clients until enough snapshots are written. Latencies during a snapshot are reported
+/// separately.
 async fn commits_and_snapshots(args: &CatalogArgs, node: &Node) -> Result<()> {
     progress::chapter(&format!("small commits from {COMMIT_CLIENTS} clients until {} snapshots", args.snapshots));
     let client = http::probe()?;
@@ -167,7 +166,7 @@ async fn commits_and_snapshots(args: &CatalogArgs, node: &Node) -> Result<()> {
     Ok(())
 }
 
-/// End the frontend, start it, and wait until it accepts a change.
+/// Stops the frontend with `signal`, restarts it and waits until it accepts a change.
 async fn restart(home: &Home, state: &mut State, signal: Signal, how: &str) -> Result<()> {
     progress::chapter(how);
     let name = frontend(state)?.name.clone();
@@ -186,7 +185,7 @@ async fn restart(home: &Home, state: &mut State, signal: Signal, how: &str) -> R
     Ok(())
 }
 
-/// As the frontend's own page counts them.
+/// The tablet count from the frontend's metrics page.
 async fn count_tablets(node: &Node) -> Result<u64> {
     let failed = |error: reqwest::Error| Error::unavailable(format!("metrics: {error}"));
     let client = reqwest::Client::builder().no_proxy().build().map_err(failed)?;

@@ -1,4 +1,4 @@
-//! Measurement rules that the benchmarks of backups share.
+//! Measurement helpers shared by the backup benchmarks.
 
 use coffer_ctl::cluster::state::{Home, Node, Role, State};
 use coffer_ctl::sql::{Row, Session};
@@ -22,7 +22,7 @@ const MEMORY_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// Memory is stable when it shrinks by less than this between two samples.
 const STABLE_MEMORY_BYTES: u64 = 8 << 20;
 
-/// The bound of a figure.
+/// The target for a measured ratio.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Wanted {
     AtMost(f64),
@@ -62,7 +62,6 @@ pub(crate) fn open_store(location: &str, properties: &[(String, String)]) -> Res
     coffer_store::open(&spec, &LocalAccess { roots: local_roots(location), ..LocalAccess::default() })
 }
 
-/// The first process with this role.
 pub(crate) fn first(state: &State, role: Role) -> Result<&Node> {
     state.of_role(role).next().ok_or_else(|| Error::bug(format!("the cluster has no {}", role.name())))
 }
@@ -130,7 +129,6 @@ pub(crate) fn seconds(times: &[Duration]) -> String {
     times.iter().map(|time| format!("{:.2}", time.as_secs_f64())).collect::<Vec<_>>().join(" ")
 }
 
-/// Run a system program.
 pub(crate) async fn run(program: &str, arguments: &[&Path]) -> Result<()> {
     let status = Command::new(program).args(arguments).stdin(Stdio::null()).status().await;
     let status = status.context(|| format!("run {program}"))?;

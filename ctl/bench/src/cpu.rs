@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 /// `USER_HZ`, the unit of times in `/proc`.
 const TICKS_PER_SECOND: f64 = 100.0;
 const GIB: f64 = (1_u64 << 30) as f64;
-/// Positions after the process name in `/proc/<pid>/stat`: `utime`, and `cutime` for children that have ended.
+/// Field indexes after the process name in `/proc/<pid>/stat`: `utime`, and `cutime` for exited children.
 const OWN: usize = 11;
 const CHILDREN: usize = 13;
 
-/// Ticks used so far.
+/// CPU ticks used so far.
 #[derive(Debug)]
 pub(crate) struct Cpu {
-    /// By role, summed over the processes of that role.
+    /// Ticks by role, summed over the processes of that role.
     roles: BTreeMap<&'static str, u64>,
     tools: u64,
     machine: u64,
@@ -43,7 +43,7 @@ impl Cpu {
     }
 }
 
-/// User and system time, which start at `first`.
+/// The sum of user and system time, whose fields start at index `first`.
 fn ticks(stat: &str, first: usize) -> u64 {
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_ascii_whitespace();
     fields.skip(first).take(2).filter_map(|field| field.parse::<u64>().ok()).sum()

@@ -1,7 +1,7 @@
-//! The write pause of `migrate --cutover` under a steady writer, for a small and a large database.
+//! Measures the write pause of `migrate --cutover` under a steady writer, for a small and a large database.
 //!
-//! The writer loads into the partition that holds all the data, and the pause is the time that it could not. A missed target
-//! is printed and does not fail the command; a failed cutover or a wrong row count does.
+//! The writer loads into the partition that holds all the data; the pause is the time during which its loads were
+//! rejected. A missed target is printed and does not fail the command; a failed cutover or a wrong row count does.
 
 mod writer;
 
@@ -24,17 +24,16 @@ use std::process::Stdio;
 use std::time::Duration;
 use writer::{TABLE, Writer};
 
-/// Ports of one cluster.
+/// Number of ports reserved for each cluster.
 const PORTS: u16 = 20;
 
-/// One time per round.
+/// Measured durations, one per round.
 #[derive(Default)]
 struct Times {
     first_pass: Vec<Duration>,
     pause: Vec<Duration>,
 }
 
-/// Run the benchmark in two new clusters.
 pub(crate) async fn run(args: &CutoverArgs) -> Result<()> {
     let up = |name: &str, port_base| UpArgs {
         dir: args.dir.join(name),
@@ -47,7 +46,7 @@ pub(crate) async fn run(args: &CutoverArgs) -> Result<()> {
     };
     let store = common::open_store(&args.storage.location, &args.storage.properties)?;
     let folder = format!("bench-cutover-{}-{}", coffer_ctl::client::seconds_now(), std::process::id());
-    // Compaction stays on, or the writer would reach the limit of rowsets.
+    // Compaction stays on, or the writer would hit the rowset limit.
     let (source_home, source) = cluster::create(&up("source", args.port_base), false).await?;
     let measured = async {
         let (target_home, target) = cluster::create(&up("target", args.port_base + PORTS), false).await?;
@@ -57,7 +56,7 @@ pub(crate) async fn run(args: &CutoverArgs) -> Result<()> {
     }
     .await;
     let destroyed = cluster::destroy(&source_home, &source).await;
-    // Fails if the directory holds anything else, which then stays.
+    // Remove the directory only if it is empty.
     let _ = std::fs::remove_dir(&args.dir);
     measured.and(destroyed).and(store.delete(&folder, true).await)
 }
@@ -142,7 +141,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Runs this program as an operator would, and returns its report.
+    /// Runs `cofferctl migrate --cutover` as a child process and returns its report.
     async fn cut_over(&self, database: &str, repository: &str) -> Result<Value> {
         let dir = tempfile::tempdir()?;
         let url = |state: &State| state.mysql().map(|address| format!("mysql://root:@{address}"));

@@ -1,5 +1,5 @@
-//! How many changes of the catalog a cluster commits per second: CREATE TABLE and DROP TABLE in turn from many clients,
-//! spread over all frontends, beside the rate at which this machine syncs a small write in the same directory.
+//! Measures catalog commits per second. Many clients, spread over all frontends, alternate CREATE TABLE and DROP TABLE.
+//! The result is compared with the fsync rate for small writes in the same directory.
 
 use crate::cli::DdlArgs;
 use crate::fsync;
@@ -15,11 +15,11 @@ use coffer_ctl::{http, screen};
 use coffer_stdx::Result;
 use std::time::{Duration, Instant};
 
-/// Each of the two measurements of the disk.
+/// Duration of each of the two fsync measurements.
 const FSYNC_LASTS: Duration = Duration::from_secs(2);
 const UP_TIMEOUT_S: u64 = 120;
 
-/// Use the cluster of the directory, or one made for the run.
+/// Run the benchmark on the cluster in `--dir`, or on a temporary one if there is none.
 pub(crate) async fn run(args: &DdlArgs) -> Result<()> {
     let home = Home::new(&args.dir)?;
     if home.has_cluster() {

@@ -1,6 +1,6 @@
-//! How long a cluster is without a leader: kill -9 of the leading frontend, then the time until the next change of the
-//! catalog is acknowledged. The client knows all frontends and asks one after the other, as drivers with several addresses
-//! do. Between rounds the killed frontend is started again and the cluster is whole.
+//! Measures fail-over time: from kill -9 of the leading frontend until the next catalog change is acknowledged. The
+//! client tries all frontends in turn, like a driver with several addresses. Between rounds the killed frontend is
+//! restarted and the cluster recovers fully.
 
 use crate::cli::FailoverArgs;
 use coffer_ctl::UpArgs;
@@ -13,16 +13,15 @@ use coffer_stdx::{Error, Result};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// Before a statement that found no leader is given again.
+/// Delay before retrying a statement that found no leader.
 const AGAIN: Duration = Duration::from_millis(10);
-/// How long one try may take.
+/// Timeout of one attempt.
 const TRY_LIMIT: Duration = Duration::from_secs(30);
-/// How long a cluster may take to be whole again.
+/// Timeout for all nodes to be ready again after a round.
 const WHOLE_LIMIT: Duration = Duration::from_secs(60);
-/// A round that takes longer failed.
+/// A round that takes longer than this fails.
 const ROUND_LIMIT: Duration = Duration::from_secs(60);
 
-/// Make a cluster, measure, remove it.
 pub(crate) async fn run(args: &FailoverArgs) -> Result<()> {
     let up = UpArgs {
         dir: args.dir.clone(),
@@ -79,14 +78,14 @@ async fn measure(args: &FailoverArgs, home: &Home, state: &mut State) -> Result<
     Ok(times)
 }
 
-/// Give the statement to one frontend after the other until it is acknowledged.
+/// Send the statement to each frontend in turn until one acknowledges it.
 async fn accepted(sessions: &mut [Session], statement: &str, since: Instant) -> Result<()> {
     let mut last = Error::unavailable("nobody was asked");
     while since.elapsed() < ROUND_LIMIT {
         for session in sessions.iter_mut() {
             match tokio::time::timeout(TRY_LIMIT, session.query(statement)).await {
                 Ok(Ok(_)) => return Ok(()),
-                // An earlier try whose answer was lost.
+                // An earlier attempt succeeded, but its response was lost.
                 Ok(Err(error)) if error.number() == DATABASE_EXISTS => return Ok(()),
                 Ok(Err(error)) => last = error,
                 Err(_) => last = Error::timeout(format!("no answer to: {statement}")),

@@ -1,4 +1,4 @@
-//! The tablet files of a cluster, and copying them as a person would.
+//! Finds a cluster's tablet files and copies them with `cp -r`, as a baseline.
 
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
@@ -7,34 +7,31 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::process::Command;
 
-/// How long dropped tablets may take to go.
+/// Timeout for the files of dropped tablets to be deleted.
 const SETTLED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Every file below the backends' tablet directories.
 #[derive(Debug)]
 pub(crate) struct Files {
     roots: Vec<PathBuf>,
-    /// The files.
     pub(crate) paths: Vec<PathBuf>,
-    /// Their size in all.
     pub(crate) bytes: u64,
 }
 
 impl Files {
-    /// Look for them once what was dropped is gone, so that about `bytes` are left.
+    /// List the files, waiting until dropped tablets are deleted and only about `bytes` remain.
     pub(crate) async fn find_settled(roots: &[PathBuf], bytes: u64) -> Result<Files> {
         let deadline = Instant::now() + SETTLED_WITHIN;
         loop {
             match Files::find(roots) {
                 Ok(files) if files.bytes <= bytes + bytes / 50 => return Ok(files),
-                // A file that vanished while we looked is what we wait for.
+                // Errors are retried until the deadline, because files may be deleted during the scan.
                 other if Instant::now() >= deadline => return other,
                 _ => tokio::time::sleep(Duration::from_millis(100)).await,
             }
         }
     }
 
-    /// Look for them.
     pub(crate) fn find(roots: &[PathBuf]) -> Result<Files> {
         let (mut paths, mut bytes) = (Vec::new(), 0);
         let mut folders = roots.to_vec();
@@ -54,8 +51,8 @@ impl Files {
         Ok(Files { roots: roots.to_vec(), paths, bytes })
     }
 
-    /// `cp -r` everything to `target`, `sync`, and remove it again; the time of the first two. What others wrote before
-    /// is synced first, so that its cost is not counted here.
+    /// Time `cp -r` of all files to `target` plus `sync`, then remove the copy. Earlier writes are synced first, so
+    /// that their cost is not counted.
     pub(crate) async fn copy(&self, target: &Path) -> Result<Duration> {
         run("sync", &[]).await?;
         let begun = Instant::now();

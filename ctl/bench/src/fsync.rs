@@ -1,4 +1,4 @@
-//! How often this machine makes a small write durable: the measure that a log is held against.
+//! Measures this machine's fsync rate for small writes, the baseline for the metadata log.
 
 use coffer_stdx::error::Context;
 use coffer_stdx::{Result, fsx};
@@ -7,12 +7,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// Bytes of each write, about those of one change of the catalog.
+/// Bytes per write; about the size of one catalog change.
 const WRITE_BYTES: usize = 512;
-/// Bytes that exist before the first write, so that only data is synced.
+/// Bytes preallocated before the first write, so that only data is synced.
 const FILE_BYTES: u64 = 8 << 20;
 
-/// Writes and syncs one after the other for so long, in this directory; how many there were per second.
+/// Repeats a write and an fsync in `dir` for the duration `lasts`; returns the rate per second.
 pub(crate) async fn per_second(dir: &Path, lasts: Duration) -> Result<f64> {
     let path = dir.join("fsync.bench");
     let measured = tokio::task::spawn_blocking(move || {

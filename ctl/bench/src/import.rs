@@ -1,6 +1,7 @@
-//! `cofferctl import` against `mariadb-dump | mariadb`: the same rows from one MariaDB server into the same Coffer table.
+//! Compares `cofferctl import` with `mariadb-dump | mariadb`, copying the same rows from one MariaDB server into the
+//! same Coffer table.
 //!
-//! The import's time includes planning, creating the table and comparing both sides. The dump's time is only that of its
+//! The import's time includes planning, creating the table and comparing both sides. The dump's time covers only the
 //! rows. A missed target is printed and does not fail the command; a copy with wrong rows does.
 
 use crate::cli::ImportBenchArgs;
@@ -20,7 +21,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 
-/// MariaDB's port, counted from `--port-base`.
+/// MariaDB's port, as an offset from `--port-base`.
 const MARIADB_PORT: u16 = 19;
 const MARIADB_START: Policy = Policy { attempts: 120, first_ms: 100, max_ms: 1_000 };
 /// Rows that one statement generates.
@@ -36,7 +37,6 @@ const VALUES: &str = "seq, crc32(seq) % 1000000, '2020-01-01' + INTERVAL seq * 7
 const FINGERPRINT: &str =
     "count(*) AS n, checksum(id), checksum(placed), checksum(amount), checksum(weight), checksum(note)";
 
-/// Run the benchmark with a new cluster and a new MariaDB server.
 pub(crate) async fn run(args: &ImportBenchArgs) -> Result<()> {
     let up = UpArgs {
         dir: args.dir.join("coffer"),
@@ -60,7 +60,7 @@ pub(crate) async fn run(args: &ImportBenchArgs) -> Result<()> {
     }
     .await;
     let destroyed = cluster::destroy(&home, &state).await;
-    // Fails if the directory holds anything else, which then stays.
+    // Remove the directory only if it is empty.
     let _ = std::fs::remove_dir(&args.dir);
     measured.and(destroyed)
 }
@@ -148,7 +148,7 @@ impl Stage<'_> {
         Ok(())
     }
 
-    /// Run this program as an operator would, and return its report.
+    /// Run `cofferctl import` as a child process and return its report.
     async fn import(&self, more: &[&str]) -> Result<Value> {
         let dir = tempfile::tempdir_in(self.scratch)?;
         let [from, to] = [self.source, self.target].map(|address| format!("mysql://root:@{address}"));
@@ -162,7 +162,7 @@ impl Stage<'_> {
         })
     }
 
-    /// Create the table as the import would, because Coffer refuses MariaDB's definition, and time the rows.
+    /// Times the copy of the rows. The table is created as by the import, because Coffer rejects MariaDB's definition.
     async fn dump(&self) -> Result<Duration> {
         let plan = self.import(&["--dry-run"]).await?;
         let create = plan["tables"]["orders"]["definition"].as_str();
@@ -176,7 +176,7 @@ impl Stage<'_> {
         let mut dump = dump.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().context(|| "run mariadb-dump")?;
         let pipe: Stdio = dump.stdout.take().ok_or_else(|| Error::bug("mariadb-dump has no pipe"))?.try_into()?;
         let loaded = client.arg("bench").stdin(pipe).status().await.context(|| "run mariadb")?;
-        // It holds the pipe open, on which the dump would block after a failure of the client.
+        // The `Command` keeps the pipe open, so the dump would block on it if the client failed.
         drop(client);
         let dumped = dump.wait().await.context(|| "run mariadb-dump")?;
         if !(dumped.success() && loaded.success()) {
@@ -185,7 +185,7 @@ impl Stage<'_> {
         Ok(begun.elapsed())
     }
 
-    /// The count and checksums of the copy, which is then dropped.
+    /// Return the row count and checksums of the copy, then drop it.
     async fn take_copy(&self) -> Result<Row> {
         let mut target = session(self.target);
         let row = target.query(&format!("SELECT {FINGERPRINT} FROM bench.orders")).await?.pop();
@@ -207,7 +207,7 @@ fn client(name: &str, address: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// Debian installs the server in /usr/sbin, which is not on every PATH.
+/// Find a program on PATH or in /usr/sbin, where Debian installs the MariaDB server.
 fn program(name: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut files = std::env::split_paths(&path).chain(["/usr/sbin".into()]).map(|dir| dir.join(name));

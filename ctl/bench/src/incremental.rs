@@ -23,7 +23,6 @@ use coffer_stdx::Result;
 use stage::Stage;
 use std::time::Instant;
 
-/// Run the selected scenarios.
 pub(crate) async fn run(args: &IncrementalArgs) -> Result<()> {
     let place = peers::Place {
         location: &args.storage.location,

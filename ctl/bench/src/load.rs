@@ -1,4 +1,4 @@
-//! Clients that send statements as fast as they are answered, and how long each answer took.
+//! Clients that send statements back to back and record the latency of each.
 
 use coffer_ctl::sql::{Login, Session};
 use coffer_stdx::{Error, Result};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// One statement: when it was sent and answered.
+/// Send and response times of one statement.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Commit {
     pub(crate) sent: Instant,
@@ -14,13 +14,12 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// From sent to answered.
     pub(crate) fn took(&self) -> Duration {
         self.answered - self.sent
     }
 }
 
-/// What all clients did.
+/// Combined results of all clients.
 #[derive(Debug, Default)]
 pub(crate) struct Done {
     pub(crate) commits: Vec<Commit>,
@@ -28,13 +27,13 @@ pub(crate) struct Done {
     pub(crate) first_refusal: Option<Error>,
 }
 
-/// Clients at work.
 pub(crate) struct Clients {
     stop: Arc<AtomicBool>,
     tasks: Vec<tokio::task::JoinHandle<Done>>,
 }
 
-/// Start `count` clients, at the given addresses in turn. `statement` gets the number of the client and how many it sent.
+/// Start `count` clients, spread round-robin over `addresses`. `statement` receives the client's index and the number
+/// of statements it has sent.
 pub(crate) fn start(
     addresses: &[String],
     count: usize,
@@ -67,7 +66,7 @@ pub(crate) fn start(
 }
 
 impl Clients {
-    /// Let each finish its statement.
+    /// Stop each client after its current statement and collect the results.
     pub(crate) async fn stop(self) -> Result<Done> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Done::default();
@@ -81,7 +80,7 @@ impl Clients {
     }
 }
 
-/// Run statements one after the other on each of `count` connections until the list is empty.
+/// Run all statements, using `count` connections that share one queue.
 pub(crate) async fn run_all(address: &str, count: usize, statements: Vec<String>) -> Result<()> {
     let queue = Arc::new(std::sync::Mutex::new(statements.into_iter()));
     let tasks: Vec<_> = (0..count)
@@ -103,14 +102,14 @@ pub(crate) async fn run_all(address: &str, count: usize, statements: Vec<String>
     Ok(())
 }
 
-/// The time within which this share of the answers came.
+/// The latency at quantile `share` (0 to 1). Sorts `times`.
 pub(crate) fn percentile(times: &mut [Duration], share: f64) -> Duration {
     times.sort_unstable();
     let at = (times.len() as f64 * share) as usize;
     times.get(at.min(times.len().saturating_sub(1))).copied().unwrap_or_default()
 }
 
-/// Milliseconds with one decimal.
+/// Format as milliseconds with one decimal.
 pub(crate) fn ms(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1e3)
 }

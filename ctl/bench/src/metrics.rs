@@ -1,14 +1,14 @@
-//! Figures of a frontend from its `/metrics` page.
+//! Reads a frontend's `/metrics` page.
 
 use coffer_stdx::{Error, Result};
 use std::collections::HashMap;
 
-/// What the page says of the metadata log and its snapshots, by name.
+/// Metrics of the metadata log and its snapshots, by name.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Figures(HashMap<String, u64>);
 
 impl Figures {
-    /// Ask the frontend whose HTTP address this is.
+    /// Fetch the metrics of the frontend at this HTTP address.
     pub(crate) async fn of(client: &reqwest::Client, address: &str) -> Result<Figures> {
         let failed = |error: reqwest::Error| Error::unavailable(format!("metrics of {address}: {error}"));
         let reply = client
@@ -28,7 +28,7 @@ impl Figures {
         Figures(pairs.collect())
     }
 
-    /// One of them; 0 when the page does not have it.
+    /// The value of a metric, or 0 if it is absent.
     pub(crate) fn get(&self, name: &str) -> u64 {
         self.0.get(name).copied().unwrap_or(0)
     }

@@ -1,8 +1,8 @@
-//! Benchmarks of encryption and verification: BACKUP, RESTORE and a full VERIFY with a plain and an encrypted repository,
-//! beside restic on the same files.
+//! Benchmarks of encryption and verification: BACKUP, RESTORE and a full VERIFY with a plain and an encrypted
+//! repository, compared with restic on the same files.
 //!
-//! Each round has new repositories, so that nothing is deduplicated and a check reads one snapshot. A missed target is printed
-//! and does not fail the command; a failed job, a restore with wrong rows or a report of damage does.
+//! Each round has new repositories, so that nothing is deduplicated and a check reads one snapshot. A missed target is
+//! printed and does not fail the command; a failed job, a restore with wrong rows or a report of damage does.
 
 mod stage;
 
@@ -37,7 +37,7 @@ enum Contender {
 
 type Times = BTreeMap<(Step, Contender), Vec<Duration>>;
 
-/// The rate of the first contender as a multiple of the second's, and its lower bound.
+/// Each entry is a step, two contenders, and the minimum ratio of the first one's throughput to the second's.
 const TARGETS: [(Step, Contender, Contender, f64); 5] = [
     (Step::Backup, Contender::Encrypted, Contender::Plain, 0.9),
     (Step::Restore, Contender::Encrypted, Contender::Plain, 0.9),
@@ -59,7 +59,6 @@ fn name(step: Step, contender: Contender) -> String {
     }
 }
 
-/// Run the benchmark in a new cluster.
 pub(crate) async fn run(args: &ProtectionArgs) -> Result<()> {
     let place = peers::Place {
         location: &args.storage.location,
@@ -124,7 +123,7 @@ async fn round(
             let took = match (step, restic.as_ref().filter(|_| contender == Contender::Restic)) {
                 (Step::Backup, Some(restic)) => restic.backup().await?,
                 (Step::Verify, Some(restic)) => restic.check().await?,
-                // No target compares with it.
+                // No target uses restic's restore time.
                 (Step::Restore, Some(_)) => continue,
                 (Step::Backup, None) => stage.backup(repository).await?,
                 (Step::Verify, None) => stage.verify(repository).await?,

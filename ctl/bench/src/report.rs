@@ -6,7 +6,7 @@ use coffer_ctl::screen;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A figure without a target.
+/// Print a measurement that has no target.
 pub(crate) fn figure(what: &str, value: &str) {
     screen::line(&format!("{what:<58} {value}"));
 }
@@ -15,19 +15,19 @@ pub(crate) fn size(what: &str, bytes: u64) {
     figure(what, &format!("{:.2} MiB", bytes as f64 / f64::from(1 << 20)));
 }
 
-/// A repository's size, also as a multiple of a full backup.
+/// Print a repository's size, also as a multiple of a full backup.
 pub(crate) fn relative_size(what: &str, bytes: u64, full: u64) {
     figure(what, &format!("{} ({:.3} x)", mebibytes(bytes), ratio(bytes, full)));
 }
 
-/// The median, followed by every round if there are several.
+/// Print the median time, followed by each round's time if there are several.
 pub(crate) fn times(what: &str, times: &[Duration]) {
     let all: Vec<String> = times.iter().map(|time| format!("{:.3}", time.as_secs_f64())).collect();
     let rounds = if all.len() > 1 { format!(" (median of {})", all.join(" ")) } else { String::new() };
     figure(what, &format!("{:.3} s{rounds}", median(times).as_secs_f64()));
 }
 
-/// A figure, its target and the verdict.
+/// Print a measurement, its target and whether the target was met.
 pub(crate) fn target(what: &str, value: f64, wanted: Wanted) {
     figure(what, &judged(value, wanted));
 }

@@ -1,4 +1,5 @@
-//! restic on one backend's tablet directory, with its cache on and without compressing Parquet again.
+//! Runs restic on one backend's tablet directory, with its cache on and compression off (Parquet is already
+//! compressed).
 
 use crate::common;
 use crate::store::peers::Peer;

@@ -1,47 +1,44 @@
-//! The rows of tables whose files have a wanted number and size; pure.
+//! Generates rows so that a table has a given number of files of a given size. Pure.
 //!
-//! Each load puts rows into every partition, and enough of them that the hash leaves no bucket without: so a table has
-//! one file per tablet and load.
+//! Each load writes enough rows to every partition that no hash bucket stays empty, so a table has one file per tablet
+//! and load.
 
 use bytes::Bytes;
 use std::fmt::Write;
 
-/// Rows of one load per tablet, on average: that one gets none happens once in 10^12.
+/// Average rows per tablet in one load. The chance that a tablet gets none is about 1 in 10^12.
 pub(crate) const ROWS_PER_TABLET: u64 = 28;
-/// The payload of a wide row, which is cheap to load per byte.
+/// Payload length of a wide row. Wide rows are cheap to load per byte.
 pub(crate) const WIDE_PAYLOAD_CHARS: usize = 500;
 /// Approximate size of a stored wide row.
 pub(crate) const WIDE_ROW_BYTES: u64 = 385;
-/// About 1 GB of text.
+/// Row limit of one load of wide rows; about 1 GB of text.
 pub(crate) const MAX_WIDE_ROWS_PER_LOAD: u64 = 2_000_000;
-/// What a file has beside its rows, about, bytes.
+/// Approximate bytes in a file besides its rows.
 const FILE_OVERHEAD: u64 = 800;
-/// Text of 64 different characters compresses to this share of its length, about.
+/// Approximate compressed size of text over a 64-character alphabet, as a fraction of its length.
 const COMPRESSED: f64 = 0.79;
-/// Text is handed on in pieces of about this size.
+/// Approximate size of the chunks in which text is emitted.
 const PIECE: usize = 256 << 10;
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 /// The rows of one load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Rows {
-    /// Partitions, numbered from 0.
+    /// Number of partitions; they are numbered from 0.
     pub(crate) partitions: u32,
-    /// Rows of each.
     pub(crate) per_partition: u64,
-    /// Characters of each.
+    /// Payload characters per row.
     pub(crate) payload: usize,
-    /// Another one gives other rows.
     pub(crate) seed: u64,
 }
 
-/// Characters of a row, so that a file of [`ROWS_PER_TABLET`] rows has about `bytes`.
+/// Payload characters per row that make a file of [`ROWS_PER_TABLET`] rows about `bytes` long.
 pub(crate) fn payload(bytes: u64) -> usize {
     let rows = bytes.saturating_sub(FILE_OVERHEAD) as f64 / ROWS_PER_TABLET as f64;
     (rows / COMPRESSED).max(1.0) as usize
 }
 
-/// The statement that makes the table.
 pub(crate) fn create(table: &str, partitions: u32, buckets: u32) -> String {
     create_with(table, partitions, buckets, "DUPLICATE", 1)
 }
@@ -60,7 +57,7 @@ pub(crate) fn create_with(table: &str, partitions: u32, buckets: u32, model: &st
 }
 
 impl Rows {
-    /// Write them as text, partition after partition; `give` returns false when nobody wants more. Returns their number.
+    /// Pass the rows as text to `give`, partition by partition, until it returns false. Returns the row count.
     pub(crate) fn write(self, give: &mut dyn FnMut(Bytes) -> bool) -> u64 {
         self.write_with_ids(std::iter::empty(), give)
     }

@@ -1,7 +1,7 @@
-//! How fast bytes go from a process like a backend through a broker, when nothing waits behind it.
+//! Measures throughput from a backend-like client through a broker to a null sink.
 //!
-//! The client does what a backend's upload does: it reads tablet files, hashes every byte with BLAKE3, and puts packs of
-//! many files through the store that talks to brokers. The broker checks every chunk and throws it away.
+//! Like a backend's upload, the client reads tablet files, hashes every byte with BLAKE3, and puts packs of many files
+//! through the broker store. The broker checks every chunk and discards it.
 
 use crate::files::Files;
 use bytes::Bytes;
@@ -18,13 +18,13 @@ use tokio::sync::mpsc;
 
 /// Bytes per message.
 const CHUNK: usize = 1 << 20;
-/// Chunks that wait between disk and network.
+/// Chunks buffered between disk and network.
 const CHUNKS_AHEAD: usize = 4;
 
-/// What is sent at least: small sets of files are sent again and again.
+/// Minimum number of bytes to send; a smaller set of files is sent repeatedly.
 const AT_LEAST: u64 = 1 << 30;
 
-/// Send the files through the broker at `address` over `streams` streams; how many bytes that was and the time it took.
+/// Send the files through the broker at `address` over `streams` streams. Returns the bytes sent and the elapsed time.
 pub(crate) async fn measure(address: &str, files: &Files, streams: usize) -> Result<(u64, Duration)> {
     let streams = streams.max(1);
     let times = AT_LEAST.div_ceil(files.bytes.max(1)).clamp(1, 1000);
@@ -62,7 +62,7 @@ async fn send(store: Arc<dyn Store>, path: String, files: Vec<PathBuf>) -> Resul
     Ok(stored.bytes)
 }
 
-/// The files back to back, in chunks, each file hashed as it passes.
+/// Send the concatenated files to `sender` in chunks, hashing each file as it is read.
 fn read_all(files: &[PathBuf], sender: &mpsc::Sender<Result<Bytes>>) -> Result<()> {
     let mut chunk = Vec::with_capacity(CHUNK);
     for path in files {

@@ -1,8 +1,8 @@
-//! Uploads and downloads of the same files by our store, directly and through a broker, and by the tools people use
-//! otherwise: all against the same server, in the same run, in turn.
+//! Times uploads and downloads of the same files with Coffer's store (directly and through a broker) and with common
+//! external tools. All take turns against the same server in one run.
 //!
-//! Files lie in the page cache when they go up; nobody syncs what comes down. Everything that came down is compared with
-//! what went up, outside the time that counts.
+//! Uploads read from the page cache, and downloads are not synced. Every download is compared with the original,
+//! outside the timed section.
 
 mod data;
 mod leg;
@@ -26,10 +26,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long our broker may take to answer.
+/// Timeout for the broker to become reachable.
 const BROKER_WITHIN: Duration = Duration::from_secs(30);
 
-/// A broker of our own; ends when dropped.
+/// A broker started for the benchmark; terminated on drop.
 struct Broker {
     address: String,
     process: Child,
@@ -63,14 +63,13 @@ impl Broker {
     }
 }
 
-/// What a leg took, one time per round.
+/// A contender's durations, one per round.
 #[derive(Debug, Default)]
 struct Times {
     up: Vec<Duration>,
     down: Vec<Duration>,
 }
 
-/// Run the measurements and print them.
 pub(crate) async fn run(args: &StoreBenchArgs) -> Result<()> {
     let dir = args.dir.join(format!("coffer-bench-{}", std::process::id()));
     std::fs::create_dir_all(&dir).context(|| format!("create {}", dir.display()))?;
@@ -113,7 +112,7 @@ async fn measure(args: &StoreBenchArgs, dir: &Path) -> Result<()> {
     root.delete(&run, true).await
 }
 
-/// The location, directly or through brokers.
+/// Open the storage location, directly or through brokers.
 fn open(args: &StoreBenchArgs, brokers: &[String], dir: &Path) -> Result<Arc<dyn Store>> {
     let properties = args.storage.properties.iter().cloned().collect();
     let spec = StorageSpec {
@@ -139,14 +138,14 @@ async fn reachable(store: &Arc<dyn Store>) -> Result<()> {
     }
 }
 
-/// Every leg in turn, round after round.
+/// Run every contender in each round and print the results.
 async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Leg], load: &Load) -> Result<()> {
     let dir = load.files.dir.parent().unwrap_or(&load.files.dir);
     let mut times: Vec<Times> = legs.iter().map(|_| Times::default()).collect();
-    // Not every peer makes the folders above its own.
+    // Some tools do not create parent folders.
     root.put(&format!("{}/begun", load.run), from_bytes("x"), PutOptions::default()).await?;
     for round in 0..args.rounds as usize {
-        // Each round begins with another leg, so that none always meets the server just after the same one.
+        // Rotate the order each round, so that the same contender does not always run first.
         for turn in 0..legs.len() {
             let at = (round + turn) % legs.len();
             let leg = &legs[at];
@@ -160,7 +159,7 @@ async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Leg], loa
             times[at].down.push(down.context(|| format!("{}: download", leg.name()))?);
             load.files.compare(&target)?;
             fsx::remove(&target)?;
-            // The next one finds as much room as this one did.
+            // Delete the upload, so that every contender starts with the same free space.
             root.delete(&folder, true).await?;
         }
     }
@@ -168,7 +167,7 @@ async fn compare(args: &StoreBenchArgs, root: &Arc<dyn Store>, legs: &[Leg], loa
     Ok(())
 }
 
-/// What others wrote before is on disk before the next one begins.
+/// Run `sync`, so that earlier writes do not slow the next contender.
 fn settle() -> Result<()> {
     let status = Command::new("sync").status().context(|| "run sync")?;
     if status.success() { Ok(()) } else { Err(Error::unavailable(format!("sync ended with {status}"))) }

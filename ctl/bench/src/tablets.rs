@@ -1,5 +1,5 @@
-//! One backend with many tablets: how long it takes to come back, and what it needs when nothing happens. And one tablet with
-//! many small loads: how far its rowsets get ahead of their merges, and what is left of that for a scan.
+//! Two benchmarks. A backend with many tablets: restart time and idle memory. A tablet with many small loads: how far
+//! compaction falls behind, and the effect on scan time.
 
 use crate::cli::TabletsArgs;
 use crate::common::median;
@@ -16,23 +16,22 @@ use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 const UP_TIMEOUT_S: u64 = 120;
-/// Tablets of a table: partitions and buckets.
+/// Partitions and buckets of each table.
 const TABLE: (u64, u64) = (10, 100);
-/// Statements at a time that create and load tables.
+/// Concurrent clients that create and load tables.
 const FILL_CLIENTS: usize = 4;
-/// How long a restart, or the merges after the last load, may take.
+/// Timeout for a restart, and for compaction after the last load.
 const WITHIN: Duration = Duration::from_secs(600);
 const RETRY: Duration = Duration::from_millis(20);
-/// Memory is looked at so long after the last work.
+/// Idle time before memory is measured.
 const IDLE: Duration = Duration::from_secs(20);
-/// Rows of a small load.
+/// Rows per small load.
 const ROWS: u64 = 100;
-/// Small loads between looks at the rowsets.
+/// Small loads between two samples of the rowset count.
 const LOOK_EVERY: u64 = 20;
-/// Times that a table is scanned.
+/// Number of scans per table.
 const SCANS: usize = 15;
 
-/// On a cluster made for the run and removed afterwards.
 pub(crate) async fn run(args: &TabletsArgs) -> Result<()> {
     let up = UpArgs {
         dir: args.dir.clone(),
@@ -100,7 +99,7 @@ fn memory(node: &Node, when: &str) {
     screen::line(&format!("memory, {when}: {:.0} MiB now, {:.0} MiB at most", mib("VmRSS"), mib("VmHWM")));
 }
 
-/// End the backend, start it, and wait until the first and the last table answer.
+/// Stop and restart the backend, then wait until the first and the last table can be queried.
 async fn restart(
     home: &Home,
     state: &mut State,
@@ -160,7 +159,7 @@ async fn small_loads(session: &mut Session, loads: u64) -> Result<()> {
         }
     }
     session.query("INSERT INTO bench.fresh SELECT * FROM bench.small").await?;
-    // In turn, so that what else the machine does meets both.
+    // Alternate the scans, so that background load affects both tables equally.
     let (mut small, mut fresh) = (Vec::new(), Vec::new());
     for _ in 0..SCANS {
         small.push(scan(session, "small").await?);
@@ -179,7 +178,7 @@ async fn small_loads(session: &mut Session, loads: u64) -> Result<()> {
     Ok(())
 }
 
-/// Of the one tablet, as its backend last reported.
+/// The rowset count of the single tablet, as last reported by its backend.
 async fn rowsets(session: &mut Session) -> Result<u64> {
     let rows = session.query("SHOW TABLETS FROM bench.small").await?;
     Ok(rows.iter().filter_map(|row| row.get("VersionCount").parse().ok()).max().unwrap_or(0))

@@ -1,4 +1,4 @@
-//! What stands behind the options in the help of commands: examples to begin with. A test below reads every one of them.
+//! Usage examples shown after the options in each command's help. A test below parses all of them.
 
 pub(super) const CLUSTER: &str = "\
 Examples:
@@ -51,7 +51,7 @@ mod tests {
     use super::super::Cli;
     use clap::{CommandFactory, Parser};
 
-    /// The command lines of a text, without what is said about them and what the shell does with them.
+    /// Extract the command lines from a help text, without their descriptions and shell syntax.
     fn commands(text: &str) -> Vec<String> {
         let whole = text.replace("\\\n      ", "");
         let commands = whole.lines().filter_map(|line| {

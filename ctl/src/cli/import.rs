@@ -19,14 +19,13 @@ Examples:
   COFFER_FROM_PASSWORD=... COFFER_TO_PASSWORD=... cofferctl import \\
       --from mysql://reader@mariadb:3306 --to mysql://admin@coffer:9030 --database shop --tables sales,stock";
 
-/// `import`.
 #[derive(Debug, Args)]
 #[command(after_help = IMPORT)]
 pub(crate) struct ImportArgs {
     /// The source server: mysql://user[:password]@host:port. The default port is 9030.
     #[arg(long)]
     pub(crate) from: String,
-    /// A frontend of the target cluster, in the same form.
+    /// A frontend of the target cluster, in the same form as --from.
     #[arg(long)]
     pub(crate) to: String,
     /// Password for the source, unless --from has one.
@@ -59,7 +58,7 @@ pub(crate) struct ImportArgs {
     /// Split tables and partitions into key ranges of about this many rows.
     #[arg(long, default_value_t = 250_000, value_parser = value_parser!(u64).range(1..))]
     pub(crate) chunk_rows: u64,
-    /// Directory for the progress. Default: `coffer-import-<target database>` in the current directory.
+    /// Directory for the progress journal. Default: `coffer-import-<target database>` in the current directory.
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
     /// Check every table and print the plan; change nothing.

@@ -19,7 +19,7 @@ fn table(text: &str) -> Result<String, &'static str> {
     if text.split('=').any(str::is_empty) { Err("a table name is empty") } else { Ok(text.to_owned()) }
 }
 
-/// What the three commands share.
+/// Options shared by `backup`, `restore` and `verify`.
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct JobArgs {
@@ -34,12 +34,11 @@ pub(crate) struct JobArgs {
     /// A property of the statement, key=value, such as timeout=3600. May be repeated.
     #[arg(long = "property", value_parser = key_value)]
     pub(crate) properties: Vec<(String, String)>,
-    /// A summary, or JSON: the job's SHOW row or an error.
+    /// Output format: a text summary, or JSON with the job's SHOW row or an error.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }
 
-/// `backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupJobArgs {
     #[command(flatten)]
@@ -58,7 +57,6 @@ pub(crate) struct BackupJobArgs {
     pub(crate) incremental: bool,
 }
 
-/// `restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreJobArgs {
     #[command(flatten)]
@@ -69,7 +67,7 @@ pub(crate) struct RestoreJobArgs {
     /// Restore into this database, which is created if it is missing.
     #[arg(long)]
     pub(crate) into: Option<String>,
-    /// The snapshot, which must be one of --database. Default: the database's newest.
+    /// The label of a snapshot of --database. Default: the database's newest snapshot.
     #[arg(long)]
     pub(crate) label: Option<String>,
     /// Use the newest snapshot at or before this time, such as "2026-11-22 16:00:00Z".
@@ -83,7 +81,6 @@ pub(crate) struct RestoreJobArgs {
     pub(crate) dry_run: bool,
 }
 
-/// `verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyJobArgs {
     #[command(flatten)]

@@ -4,13 +4,13 @@ use crate::sql::Login;
 use clap::Args;
 use std::path::PathBuf;
 
-/// Each command declares `--mysql` itself, because `doctor` has no default address.
+/// Login options. Each command declares `--mysql` itself, because `doctor` has no default address.
 #[derive(Debug, Args)]
 pub(crate) struct LoginArgs {
     /// User with the ADMIN privilege.
     #[arg(long, default_value = "root")]
     user: String,
-    /// Its password.
+    /// The user's password.
     #[arg(long, env = "COFFER_PASSWORD", hide_env_values = true, default_value = "")]
     password: String,
     /// Connect over TLS and trust this CA certificate (ca.pem from `cofferctl certs`).
@@ -19,7 +19,7 @@ pub(crate) struct LoginArgs {
 }
 
 impl LoginArgs {
-    /// The login to the frontend at this MySQL address.
+    /// Login details for the frontend at this MySQL address.
     pub(crate) fn at(&self, address: &str) -> Login {
         let (user, password) = (self.user.clone(), self.password.clone());
         Login { address: address.to_owned(), user, password, ca: self.ca.clone() }

@@ -5,7 +5,7 @@ use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The longest --interval and --max-pause.
+/// Upper limit of --interval and --max-pause.
 const MAX_DURATION: Duration = Duration::from_secs(30 * 86_400);
 
 const MIGRATE: &str = "\
@@ -31,14 +31,13 @@ Examples:
   cofferctl migrate --from mysql://old --to mysql://new --repository safe --database shop --accounts --cutover --max-pause 30s
   cofferctl migrate --to mysql://new --database shop --promote";
 
-/// `migrate`.
 #[derive(Debug, Args)]
 #[command(after_help = MIGRATE)]
 pub(crate) struct MigrateArgs {
     /// The source cluster: mysql://user[:password]@host:port.
     #[arg(long, required_unless_present = "promote")]
     pub(crate) from: Option<String>,
-    /// The target cluster, in the same form.
+    /// The target cluster, in the same form as --from.
     #[arg(long)]
     pub(crate) to: String,
     /// Password for the source, unless --from has one.
@@ -59,7 +58,7 @@ pub(crate) struct MigrateArgs {
     /// The repository's name on the target. Default: the same as --repository.
     #[arg(long)]
     pub(crate) to_repository: Option<String>,
-    /// The database.
+    /// The database to migrate.
     #[arg(long)]
     pub(crate) database: String,
     /// Only these tables, separated by commas. Default: the whole database.
@@ -103,7 +102,7 @@ pub(crate) struct MigrateArgs {
     pub(crate) output: Output,
 }
 
-/// A duration with a unit, or a number of seconds.
+/// Parse a duration with a unit, or a number of seconds.
 fn duration(text: &str) -> Result<Duration, String> {
     let with_unit =
         if text.ends_with(|last: char| last.is_ascii_digit()) { format!("{text}s") } else { text.to_owned() };

@@ -1,11 +1,11 @@
-//! The command line of what operators run against deployments: doctor and completion.
+//! The options of `doctor` and `completion`, and the top-level examples.
 
 use super::Output;
 use super::login::LoginArgs;
 use clap::Args;
 use std::path::PathBuf;
 
-/// Behind `cofferctl --help`.
+/// Shown at the end of `cofferctl --help`.
 pub(super) const EXAMPLES: &str = "\
 Examples:
   cofferctl doctor --mysql fe1:9030               check a cluster and suggest fixes
@@ -36,7 +36,6 @@ Examples:
   cofferctl doctor --mysql fe1:9030 --ca /etc/coffer/ca.pem
   cofferctl doctor --mysql fe1:9030 --output json | jq '.findings[] | select(.level == \"problem\")'";
 
-/// `doctor`.
 #[derive(Debug, Args)]
 #[command(after_help = DOCTOR)]
 pub(crate) struct DoctorArgs {
@@ -55,15 +54,14 @@ pub(crate) struct DoctorArgs {
     /// The key of --cert.
     #[arg(long, requires = "cert")]
     pub(crate) key: Option<PathBuf>,
-    /// Where the configuration files of this machine's processes are.
+    /// Directory with the configuration files of this machine's processes.
     #[arg(long, default_value = "/etc/coffer")]
     pub(crate) config_dir: PathBuf,
-    /// A table for people, or JSON for programs.
+    /// Output format: a human-readable table or JSON.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }
 
-/// `completion`.
 #[derive(Debug, Args)]
 #[command(after_help = super::examples::COMPLETION)]
 pub(crate) struct CompletionArgs {

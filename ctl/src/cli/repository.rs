@@ -18,7 +18,6 @@ Examples:
   cofferctl repository verify --location file:///mnt/backups --sample 5% --output json
   COFFER_PASSPHRASE=... cofferctl repository export --location file:///mnt/backups --snapshot nightly --to /tmp/rows";
 
-/// What to do with a repository.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RepositoryCommand {
     /// List the snapshots.
@@ -53,12 +52,11 @@ pub(crate) struct LocationArgs {
     /// The directory with core-site.xml and hdfs-site.xml.
     #[arg(long, env = "HADOOP_CONF_DIR", value_name = "DIR")]
     pub(crate) hadoop_conf_dir: Option<PathBuf>,
-    /// Text for people, or one JSON object for programs.
+    /// Output format: human-readable text or one JSON object.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }
 
-/// `repository show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowArgs {
     #[command(flatten)]
@@ -66,7 +64,7 @@ pub(crate) struct ShowArgs {
     /// The snapshot's label.
     #[arg(long, value_name = "LABEL")]
     pub(crate) snapshot: String,
-    /// Its timestamp; needed only if the label has several.
+    /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long)]
     pub(crate) timestamp: Option<String>,
 }
@@ -80,7 +78,6 @@ pub(crate) enum VerifyMode {
     Full,
 }
 
-/// `repository verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
@@ -88,10 +85,10 @@ pub(crate) struct VerifyArgs {
     /// Only the snapshot with this label; without it the whole repository.
     #[arg(long, value_name = "LABEL")]
     pub(crate) snapshot: Option<String>,
-    /// Its timestamp; needed only if the label has several.
+    /// The snapshot's timestamp; needed only if several snapshots have the label.
     #[arg(long, requires = "snapshot")]
     pub(crate) timestamp: Option<String>,
-    /// How much to read.
+    /// How much of each object is read.
     #[arg(long, value_enum, default_value_t = VerifyMode::Full)]
     pub(crate) mode: VerifyMode,
     /// In full mode, read only a random share of the packs, such as 5%.
@@ -99,7 +96,6 @@ pub(crate) struct VerifyArgs {
     pub(crate) sample: Option<u32>,
 }
 
-/// `repository export`.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
     #[command(flatten)]

@@ -8,30 +8,29 @@ use indicatif::ProgressBar;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// How often the job is looked at: often at first, so that a short job is seen through all its states.
+/// The initial poll interval; short, so that all states of a quick job are seen.
 const POLL_MIN: Duration = Duration::from_millis(20);
-/// How often a long job is looked at.
 const POLL_MAX: Duration = Duration::from_millis(500);
-/// How often a job tells of itself where there is no terminal to draw on.
+/// Interval between progress lines when there is no terminal.
 const TELL_EVERY: Duration = Duration::from_secs(10);
-/// How long the frontend may be away (a restart) before we give up.
+/// How long the frontend may be unreachable, as during a restart, before the wait fails.
 const AWAY_LIMIT: Duration = Duration::from_secs(60);
 
-/// A job that ended well.
+/// A job that finished successfully.
 #[derive(Debug)]
 pub struct Ended {
-    /// Its last row.
+    /// The job's final SHOW row.
     pub(crate) row: Row,
-    /// From the first look to the end.
+    /// Time from the first poll until the job ended.
     pub took: Duration,
 }
 
-/// Wait until the job that `show` shows is FINISHED.
+/// Wait until the job that the `show` statement lists is FINISHED.
 pub async fn follow(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
     until_end(session, show, what, &mut |_, _| {}).await
 }
 
-/// The same; without a terminal it says on standard error how the job goes on.
+/// Like [`follow`], but prints progress lines to standard error if it is not a terminal.
 pub(crate) async fn follow_aloud(session: &mut Session, show: &str, what: &str) -> Result<Ended> {
     let aloud = !std::io::stderr().is_terminal();
     let mut last = Instant::now();
@@ -44,7 +43,7 @@ pub(crate) async fn follow_aloud(session: &mut Session, show: &str, what: &str) 
     until_end(session, show, what, &mut tell).await
 }
 
-/// State, bytes, rate and time left.
+/// Format a job's state, bytes, rate and remaining time.
 fn sentence(row: &Row) -> String {
     let shown = |column: &str| Some(row.get(column)).filter(|text| !matches!(*text, "" | "NULL"));
     let bytes = |column: &str| shown(column)?.parse::<u64>().ok().map(indicatif::HumanBytes);
@@ -76,7 +75,7 @@ async fn until_end(
         match session.query(show).await {
             Ok(rows) => {
                 last_seen = Instant::now();
-                // A newer job must not take the place of the one that was seen first.
+                // Keep following the job that was seen first, even if a newer one appears.
                 let row = rows.into_iter().rfind(|row| id.as_ref().is_none_or(|id| id == row.get("JobId")));
                 let row = row.ok_or_else(|| Error::not_found(format!("{show}: no job")))?;
                 id = Some(row.get("JobId").to_owned());
@@ -108,7 +107,7 @@ async fn until_end(
     }
 }
 
-/// Progress is bytes when the row has them, else what `[task: finished/total]` adds up to.
+/// Update the bar with bytes if the row has them, otherwise with the sums of `[task: finished/total]`.
 fn advance(bar: &ProgressBar, row: &Row) {
     let number = |column: &str| row.get(column).parse::<u64>().ok();
     match (number("BytesDone"), number("BytesTotal")) {

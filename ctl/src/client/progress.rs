@@ -13,17 +13,15 @@ pub fn of_bytes(what: &str, total: u64) -> ProgressBar {
     bar(what, total, BYTES)
 }
 
-/// A line for work whose size is not known yet.
+/// A spinner for work whose size is not known yet.
 pub(crate) fn of_unknown(what: &str) -> ProgressBar {
     bar(what, 0, UNKNOWN)
 }
 
-/// From now on: so many bytes of so many.
 pub(crate) fn at_bytes(bar: &ProgressBar, done: u64, total: u64) {
     at(bar, done, total, BYTES);
 }
 
-/// From now on: so many steps of so many.
 pub(crate) fn at_steps(bar: &ProgressBar, done: u64, total: u64) {
     at(bar, done, total, COUNT);
 }
@@ -46,7 +44,7 @@ fn style(template: &str) -> ProgressStyle {
     ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ")
 }
 
-/// Say what begins.
+/// Print a section heading.
 pub fn chapter(text: &str) {
     screen::line(&format!("\n== {text}"));
 }

@@ -1,12 +1,12 @@
-//! The configuration file of each process of a local cluster; pure.
+//! Renders the configuration file of each process of a local cluster. Pure.
 
 use crate::cluster::state::{Home, Node, Role};
 use coffer_stdx::{Error, Result};
 use std::path::PathBuf;
 use toml::{Table, Value};
 
-/// The TOML of a node. `helper`: gRPC address of the first frontend. `measured`: brokers also serve a sink,
-/// and backends merge nothing, because files that are measured must hold still.
+/// Render a node's TOML. `helper` is the gRPC address of the first frontend. With `measured`, brokers also serve a null
+/// sink and backends do not compact, so that the benchmarked files stay unchanged.
 pub(crate) fn render(
     home: &Home,
     node: &Node,

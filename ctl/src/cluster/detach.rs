@@ -1,7 +1,7 @@
-//! Starting a program that outlives us.
+//! Starts a background process that outlives cofferctl.
 //!
-//! cofferctl starts itself as `cofferctl __run -- program args`; that copy opens a new session (so that neither Ctrl-C
-//! nor a closing terminal reaches it) and then becomes the program, keeping its process id.
+//! cofferctl runs itself as `cofferctl __run -- program args`. That child starts a new session, so that neither Ctrl-C
+//! nor a closing terminal affects it, and then execs the program, keeping its process id.
 
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Open a new session and become the program; returns only when that failed.
+/// Start a new session and exec the program. Returns only on failure.
 pub(crate) fn become_program(program: &[String]) -> Result<()> {
     let (name, arguments) = program.split_first().ok_or_else(|| Error::invalid("no program named"))?;
     rustix::process::setsid().map_err(std::io::Error::from).context(|| "open a new session")?;

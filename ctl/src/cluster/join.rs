@@ -1,5 +1,5 @@
-//! From processes that were started to one cluster: wait for the frontend, tell it about backends and brokers, wait
-//! until it reports all of them alive. Safe to repeat: what it knows already is not added again.
+//! Joins started processes into a cluster: waits for the frontend, registers backends and brokers, and waits until all
+//! are reported alive. Idempotent: nodes that are already registered are skipped.
 
 use crate::cluster::state::{Home, Node, Role, State};
 use crate::http;
@@ -7,14 +7,14 @@ use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::{Duration, Instant};
 
-/// How often the cluster is asked whether it is ready.
+/// Interval between readiness checks.
 const POLL: Duration = Duration::from_millis(50);
-/// The environment variable with the password of root, once it was given one.
+/// The environment variable that holds root's password, if it has one.
 const PASSWORD: &str = "COFFER_PASSWORD";
-/// Lines of a dead process's log that are shown.
+/// Number of log lines to show for a dead process.
 const LOG_LINES: usize = 12;
 
-/// Return when the frontend leads and reports every backend and broker alive.
+/// Wait until there is a leader and every backend and broker is reported alive.
 pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     let client = http::probe()?;
@@ -35,18 +35,18 @@ pub async fn until_ready(home: &Home, state: &State, limit: Duration) -> Result<
     }
 }
 
-/// How long one frontend may take to say who leads.
+/// Timeout for asking one frontend which is the leader.
 const LEADER_LIMIT: Duration = Duration::from_secs(4);
-/// How long the first frontend may take until it knows another.
+/// Timeout for registering a new frontend with the first one.
 const ADD_LIMIT: Duration = Duration::from_secs(30);
 
-/// As root, with the password that the environment has, and over TLS where the frontend is configured to ask for it.
+/// Login as root, with the password from the environment, and over TLS if the frontend's configuration requires it.
 fn login(home: &Home, address: &str) -> Login {
     let (password, ca) = (std::env::var(PASSWORD).unwrap_or_default(), http::mysql_authority(&home.config("fe-1")));
     Login { password, ca, ..Login::root(address) }
 }
 
-/// Make a frontend known before its first start.
+/// Register a frontend before its first start.
 pub(crate) async fn add_frontend(home: &Home, state: &State, node: &Node) -> Result<()> {
     let deadline = Instant::now() + ADD_LIMIT;
     let mut session = Session::new(login(home, state.mysql()?));
@@ -66,7 +66,7 @@ pub(crate) async fn add_frontend(home: &Home, state: &State, node: &Node) -> Res
     }
 }
 
-/// One look at the cluster, adding what is unknown to it. None when nothing is missing.
+/// Check the cluster once and register unknown nodes. Returns what is not ready yet, or `None` if all is ready.
 async fn step(session: &mut Session, state: &State) -> Result<Option<String>> {
     let frontends = session.query("SHOW FRONTENDS").await?;
     if !frontends.iter().any(|row| is_true(row.get("IsMaster")) && is_true(row.get("Alive"))) {
@@ -116,7 +116,7 @@ fn is_true(text: &str) -> bool {
     text.eq_ignore_ascii_case("true")
 }
 
-/// Wait a little; an error when a process ended or the time is over.
+/// Sleep for one poll interval. Fails if a process has exited or the deadline has passed.
 async fn wait_on(home: &Home, state: &State, deadline: Instant, missing: impl FnOnce() -> String) -> Result<()> {
     if let Some(dead) = state.processes.iter().find(|node| node.process.is_some() && !node.is_running()) {
         let log = home.log(&dead.name);
@@ -140,7 +140,7 @@ fn tail(log: &str) -> String {
     lines[lines.len().saturating_sub(LOG_LINES)..].join("\n")
 }
 
-/// The `host:port` of the frontend that leads, if one answers.
+/// The leader's `host:port`, if any frontend reports one.
 pub async fn leader(home: &Home, state: &State) -> Option<String> {
     for node in state.of_role(Role::Frontend).filter(|node| node.is_running()) {
         let Some(address) = &node.addresses.mysql else { continue };

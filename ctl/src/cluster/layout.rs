@@ -1,22 +1,21 @@
-//! Which processes a local cluster has, and on which ports; pure.
+//! Plans the processes and ports of a local cluster. Pure.
 //!
-//! With a port base P, ports are consecutive: each frontend takes three (MySQL, HTTP, gRPC), then each backend two
-//! (gRPC, HTTP), then each broker two (gRPC, HTTP). One frontend, three backends and one broker take P to P+10.
+//! With a port base P, ports are consecutive: each frontend uses three (MySQL, HTTP, gRPC), then each backend two
+//! (gRPC, HTTP), then each broker two (gRPC, HTTP). One frontend, three backends and one broker use P to P+10.
 
 use crate::cli::UpArgs;
 use crate::cluster::state::{Addresses, Node, Role};
 use coffer_stdx::{Error, Result};
 
-/// Most backends of a local cluster; with the standard ports their ranges (8040, 9050 and up) must not meet others.
+/// Maximum number of backends; their standard port ranges (from 8040 and 9050) must not overlap others.
 const MAX_BACKENDS: u16 = 100;
-/// Most brokers of a local cluster; 8000 + 2n must stay below the frontend's 8030.
+/// Maximum number of brokers; port 8000 + 2n must stay below the frontend's 8030.
 const MAX_BROKERS: u16 = 15;
-/// Most frontends of a local cluster; 8030 + n must stay below the backends' 8040.
+/// Maximum number of frontends; port 8030 + n must stay below the backends' 8040.
 const MAX_FRONTENDS: u16 = 9;
-/// Everything listens on loopback.
 const HOST: &str = "127.0.0.1";
 
-/// The nodes that `up` was asked for.
+/// Plan the nodes that the options of `up` request.
 pub(crate) fn plan(args: &UpArgs) -> Result<Vec<Node>> {
     check(args)?;
     let mut ports = match args.port_base {

@@ -1,7 +1,7 @@
-//! A local cluster in a directory: create, look at, start, stop, remove.
+//! Creates, inspects, starts, stops and removes a local cluster in a directory.
 //!
-//! The processes are the same binaries as everywhere, each with its configuration file; nothing supervises them. All
-//! that is known about them is in `cluster.json` ([`state`]), so every command can be given from any terminal.
+//! The processes are the production binaries, each with its own configuration file, and run unsupervised. All their
+//! state is in `cluster.json` ([`state`]), so any command can be run from any terminal.
 
 mod config;
 pub(crate) mod detach;
@@ -20,10 +20,9 @@ use rustix::process::Signal;
 use state::{Home, Node, Role, State};
 use std::time::Duration;
 
-/// How long a killed process may take to vanish.
+/// Timeout for a killed process to exit.
 const KILL_LIMIT: Duration = Duration::from_secs(5);
 
-/// Run one `cluster` command.
 pub(crate) async fn run(command: ClusterCommand) -> Result<()> {
     match command {
         ClusterCommand::Up(args) => up(&args).await,
@@ -75,7 +74,8 @@ pub async fn create(args: &UpArgs, measured: bool) -> Result<(Home, State)> {
     home.save(&state)?;
     let ready = interrupt::unless(launch(&home, &mut state, Duration::from_secs(args.timeout))).await;
     if ready.is_err() {
-        // Nothing keeps running behind an `up` that failed or was interrupted; logs and data stay for a look, `start` tries again.
+        // Stop all processes if `up` failed or was interrupted. Logs and data are kept for diagnosis, and `start` can
+        // retry.
         halt(&state, Duration::from_secs(5)).await?;
     }
     ready?;
@@ -115,7 +115,7 @@ async fn down(args: &DownArgs) -> Result<()> {
     Ok(())
 }
 
-/// Remove what [`create`] made; the state file last, so that a purge that was cut short can be repeated.
+/// Remove the files that [`create`] wrote. The state file is removed last, so that an interrupted purge can be retried.
 fn purge(home: &Home, state: &State) -> Result<()> {
     let dir = home.dir();
     let made = ["conf", "logs", "repos"].iter().map(|name| dir.join(name));
@@ -126,12 +126,12 @@ fn purge(home: &Home, state: &State) -> Result<()> {
     fsx::remove(&home.metadata_key())?;
     fsx::remove(&dir.join("cluster.lock"))?;
     fsx::remove(&dir.join("cluster.json"))?;
-    // The directory itself goes when nothing else is in it.
+    // Remove the directory only if it is empty.
     let _ = std::fs::remove_dir(dir);
     Ok(())
 }
 
-/// Stop a cluster and remove what it left.
+/// Stop a cluster and remove its files.
 pub async fn destroy(home: &Home, state: &State) -> Result<()> {
     halt(state, KILL_LIMIT).await?;
     purge(home, state)
@@ -214,7 +214,7 @@ fn text(seen: &[Seen<'_>]) -> String {
     screen::table(&["name", "pid", "state", "addresses", ""], &rows)
 }
 
-/// Start what does not run and wait until the cluster is whole.
+/// Start the stopped processes and wait until the cluster is ready.
 async fn launch(home: &Home, state: &mut State, limit: Duration) -> Result<()> {
     let found: Vec<Identity> = state.processes.iter().filter_map(|node| node.process).collect();
     let found: Vec<Identity> = found.into_iter().filter(|process| process.is_running()).collect();
@@ -223,12 +223,13 @@ async fn launch(home: &Home, state: &mut State, limit: Duration) -> Result<()> {
     if ready.is_ok() || found.iter().all(|process| process.is_running()) {
         return ready;
     }
-    // One that was killed a moment ago still looked alive.
+    // A process that was killed just before this call still looked alive; start it now.
     start_missing(home, state).await?;
     join::until_ready(home, state, limit).await
 }
 
-/// A frontend beside the first is added to the cluster before its first start: it asks who it is.
+/// Start the stopped processes. Each frontend except the first is registered before its first start, because it fetches
+/// its identity from the cluster.
 pub async fn start_missing(home: &Home, state: &mut State) -> Result<()> {
     for index in 0..state.processes.len() {
         let node = &state.processes[index];
@@ -243,7 +244,7 @@ pub async fn start_missing(home: &Home, state: &mut State) -> Result<()> {
     Ok(())
 }
 
-/// Send a signal that ends a process, and wait until it is gone.
+/// Send a terminating signal and wait for the process to exit.
 pub async fn end(node: &Node, signal: Signal, limit: Duration) -> Result<()> {
     let Some(process) = node.process else { return Ok(()) };
     process.signal(signal)?;
@@ -253,7 +254,7 @@ pub async fn end(node: &Node, signal: Signal, limit: Duration) -> Result<()> {
     }
 }
 
-/// Start a node again that ended.
+/// Restart a node that has exited.
 pub fn restart(home: &Home, state: &mut State, name: &str) -> Result<()> {
     let index = state.processes.iter().position(|node| node.name == name);
     start_one(home, state, index.ok_or_else(|| Error::bug(format!("no node {name}")))?)
@@ -267,7 +268,7 @@ fn start_one(home: &Home, state: &mut State, index: usize) -> Result<()> {
     home.save(state)
 }
 
-/// Stop everything: ask, wait, kill. The frontend first, so that it starts nothing on nodes that are leaving.
+/// Stop all processes: SIGTERM, wait, then SIGKILL. Frontends stop first, so that they send no work to stopping nodes.
 async fn halt(state: &State, limit: Duration) -> Result<()> {
     for role in [Role::Frontend, Role::Backend, Role::Broker] {
         let processes: Vec<(&Node, Identity)> =

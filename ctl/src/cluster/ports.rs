@@ -1,13 +1,13 @@
-//! Are the ports free, and if not, who has them?
+//! Checks that ports are free, and identifies the process that holds a busy one.
 //!
-//! The owner is found as `ss -ltnp` does: the listening socket's inode in `/proc/net/tcp*`, then the process that has it
-//! open. Other users' processes cannot be seen without root; the message then names the port alone.
+//! The owner is found as in `ss -ltnp`: the listening socket's inode in `/proc/net/tcp*`, then the process that has it
+//! open. Other users' processes are hidden without root; the message then names only the port.
 
 use coffer_stdx::{Error, Result};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-/// Refuse unless every address can be bound now. `wanted` pairs an address with what it is for.
+/// Fail unless every address can be bound now. `wanted` pairs each address with its purpose.
 pub(crate) fn require_free(wanted: &[(String, String)], hint: &str) -> Result<()> {
     let mut taken = Vec::new();
     for (address, purpose) in wanted {
@@ -25,7 +25,7 @@ pub(crate) fn require_free(wanted: &[(String, String)], hint: &str) -> Result<()
     if taken.is_empty() { Ok(()) } else { Err(Error::invalid(format!("{}; {hint}", taken.join("; ")))) }
 }
 
-/// The process that listens on a port, in words.
+/// Describe the process that listens on a port.
 fn owner_of(port: u16) -> String {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
     let inodes: Vec<String> = tables
@@ -37,7 +37,7 @@ fn owner_of(port: u16) -> String {
     owner.unwrap_or_else(|| "another process (of another user, or not visible from here)".to_owned())
 }
 
-/// The inode of the socket when this line of `/proc/net/tcp` listens on `port`.
+/// The socket's inode, if this line of `/proc/net/tcp` is a listener on `port`.
 fn listener(line: &str, port: u16) -> Option<String> {
     const LISTEN: &str = "0A";
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();

@@ -1,6 +1,6 @@
-//! Processes as the kernel sees them: is this one still the one we started, how much memory did it ever use.
+//! Tracks started processes through `/proc`: liveness and peak memory.
 //!
-//! A process id alone may be reused, so a process is known by its id and the kernel's start time together.
+//! Process ids are reused, so a process is identified by its id together with its start time.
 
 use coffer_stdx::Result;
 use coffer_stdx::error::Context;
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How often a stopping process is looked at.
+/// Interval between checks of whether a process has exited.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A process we started: its id and when the kernel says it began (clock ticks since boot).
+/// Identifies a started process by its id and its start time in clock ticks since boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// Process id.
@@ -27,12 +27,12 @@ impl Identity {
         Identity { pid, start_ticks: stat_of(pid).map_or(0, |stat| stat.start_ticks) }
     }
 
-    /// Whether it still runs. A process that ended but was not reaped does not.
+    /// Whether the process is still running. A zombie counts as exited.
     pub fn is_running(self) -> bool {
         stat_of(self.pid).is_some_and(|stat| stat.start_ticks == self.start_ticks && !stat.ended)
     }
 
-    /// Send a signal, when it still runs.
+    /// Send a signal if the process is still running.
     pub fn signal(self, signal: Signal) -> Result<()> {
         let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw);
         match pid {
@@ -44,7 +44,7 @@ impl Identity {
         }
     }
 
-    /// A figure of `/proc/<pid>/status` in bytes: `VmRSS` now, `VmHWM` at most.
+    /// A field of `/proc/<pid>/status` in bytes, such as `VmRSS` (current memory) or `VmHWM` (peak).
     pub fn memory(self, field: &str) -> u64 {
         let text = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
@@ -52,13 +52,13 @@ impl Identity {
         kib.unwrap_or(0) * 1024
     }
 
-    /// Let `VmHWM` begin anew.
+    /// Reset the peak memory counter, `VmHWM`.
     pub fn forget_peak(self) -> Result<()> {
         let path = format!("/proc/{}/clear_refs", self.pid);
         std::fs::write(&path, "5").context(|| format!("write {path}"))
     }
 
-    /// Wait until it ended, at most `limit`. True when it did.
+    /// Wait up to `limit` for the process to exit; returns whether it did.
     pub(crate) async fn ended_within(self, limit: Duration) -> bool {
         let deadline = Instant::now() + limit;
         while self.is_running() {
@@ -78,13 +78,13 @@ struct Stat {
 
 fn stat_of(pid: u32) -> Option<Stat> {
     let mut stat = parse_stat(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
-    // A killed process is a zombie as soon as its first thread is gone; the others may hold its ports a little longer.
+    // A killed process is a zombie once its main thread exits, but other threads may hold its ports a little longer.
     let threads = || std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
     stat.ended = stat.ended && threads() <= 1;
     Some(stat)
 }
 
-/// The name in parentheses may hold anything, also parentheses: the fields follow its last one.
+/// Parse `/proc/<pid>/stat`. The process name may contain parentheses, so the fields start after the last `)`.
 fn parse_stat(line: &str) -> Option<Stat> {
     let mut fields = line.rsplit_once(')')?.1.split_ascii_whitespace();
     let ended = matches!(fields.next()?, "Z" | "X" | "x");
@@ -92,7 +92,7 @@ fn parse_stat(line: &str) -> Option<Stat> {
     Some(Stat { ended, start_ticks })
 }
 
-/// The program's file: beside cofferctl, else on PATH.
+/// Find a program in cofferctl's directory, or else on PATH.
 pub fn find_program(name: &str) -> Result<PathBuf> {
     let own = std::env::current_exe().context(|| "find the path of cofferctl itself")?;
     let beside = own.parent().unwrap_or(Path::new(".")).join(name);

@@ -1,12 +1,12 @@
-//! What a cluster directory remembers: `cluster.json`, replaced as a whole whenever a process was started.
+//! The persistent state of a local cluster: `cluster.json`, rewritten atomically after each process start.
 //!
 //! ```text
-//! DIR/cluster.json   nodes, addresses, process ids        DIR/conf/<node>.toml   their configuration
-//! DIR/cluster.lock   held while a command works           DIR/logs/<node>.log    their logs
-//! DIR/<node>/        their data                           DIR/repos/             local repositories
+//! DIR/cluster.json   nodes, addresses, process ids        DIR/conf/<node>.toml   node configuration
+//! DIR/cluster.lock   held while a command runs            DIR/logs/<node>.log    node logs
+//! DIR/<node>/        node data                            DIR/repos/             local repositories
 //! ```
-//! A crash of cofferctl between starting a process and writing the file leaves a process that the file does not
-//! know; the next `start` then finds its ports taken and names it.
+//! If cofferctl crashes between starting a process and writing the file, the process is not recorded. The next `start`
+//! then finds its ports in use and names it.
 
 use crate::cluster::process::Identity;
 use coffer_stdx::error::Context;
@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-/// Version of the file's shape.
+/// Format version of `cluster.json`.
 const FORMAT: u32 = 1;
 
-/// What a process is.
+/// The kind of process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -31,7 +31,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The word in node names.
+    /// The prefix of node names.
     fn short(self) -> &'static str {
         match self {
             Role::Frontend => "fe",
@@ -40,7 +40,7 @@ impl Role {
         }
     }
 
-    /// The word in answers.
+    /// The role's name in command output.
     pub fn name(self) -> &'static str {
         match self {
             Role::Frontend => "frontend",
@@ -49,13 +49,12 @@ impl Role {
         }
     }
 
-    /// The file name of the program.
     pub(crate) fn program(self) -> String {
         format!("coffer-{}", self.short())
     }
 }
 
-/// Where a process answers, each as `host:port`.
+/// A process's listen addresses, each as `host:port`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
     /// MySQL protocol; frontends only.
@@ -63,7 +62,7 @@ pub struct Addresses {
     pub mysql: Option<String>,
     /// Health, metrics, stream load.
     pub http: String,
-    /// Among processes.
+    /// RPCs between processes.
     pub grpc: String,
 }
 
@@ -78,14 +77,14 @@ impl Addresses {
 /// One process of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// `fe-1`, `be-2`, `broker-1`; also the names of its files.
+    /// Such as `fe-1`, `be-2` or `broker-1`; also used in the node's file names.
     pub name: String,
-    /// What it is.
+    /// The node's role.
     pub role: Role,
-    /// Where it answers.
+    /// The addresses that the node listens on.
     #[serde(flatten)]
     pub addresses: Addresses,
-    /// The process, once it was started.
+    /// The process; `None` until the first start.
     #[serde(flatten)]
     pub process: Option<Identity>,
 }
@@ -96,19 +95,19 @@ impl Node {
         Node { name: format!("{}-{number}", role.short()), role, addresses, process: None }
     }
 
-    /// Whether its process exists.
+    /// Whether the node's process is running.
     pub fn is_running(&self) -> bool {
         self.process.is_some_and(Identity::is_running)
     }
 }
 
-/// A cluster, as its directory remembers it.
+/// The contents of `cluster.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     format: u32,
     /// The name of the broker group.
     pub broker_name: String,
-    /// Directories below which local repositories may lie.
+    /// Directories that may contain local repositories.
     pub local_roots: Vec<PathBuf>,
     /// The processes.
     pub processes: Vec<Node>,
@@ -150,32 +149,30 @@ impl Home {
         &self.dir
     }
 
-    /// Local repositories.
+    /// The directory for local repositories.
     pub fn repos(&self) -> PathBuf {
         self.dir.join("repos")
     }
 
-    /// The secret that the processes share.
+    /// The cluster secret file, shared by all processes.
     pub fn secret(&self) -> PathBuf {
         self.dir.join("cluster.secret")
     }
 
-    /// The key of secrets in the metadata, for all frontends.
+    /// The key file with which all frontends encrypt secrets in the metadata.
     pub(crate) fn metadata_key(&self) -> PathBuf {
         self.dir.join("metadata.key")
     }
 
-    /// A node's configuration file.
     pub(crate) fn config(&self, node: &str) -> PathBuf {
         self.dir.join("conf").join(format!("{node}.toml"))
     }
 
-    /// A node's log.
     pub(crate) fn log(&self, node: &str) -> PathBuf {
         self.dir.join("logs").join(format!("{node}.log"))
     }
 
-    /// A node's data.
+    /// A node's data directory.
     pub fn data(&self, node: &str) -> PathBuf {
         self.dir.join(node)
     }
@@ -189,7 +186,7 @@ impl Home {
         self.state_file().is_file()
     }
 
-    /// Read the cluster.
+    /// Read `cluster.json`.
     pub fn load(&self) -> Result<State> {
         let path = self.state_file();
         let text = std::fs::read_to_string(&path).map_err(|error| match error.kind() {
@@ -209,10 +206,10 @@ impl Home {
         Ok(state)
     }
 
-    /// A directory that was moved or copied is refused: its configuration files name the old place, where its processes
-    /// would find nothing, or the data of another cluster.
+    /// Reject a directory that was moved or copied. Its configuration files refer to the old path, where the processes
+    /// would find no data, or another cluster's.
     fn check_place(&self, state: &State) -> Result<()> {
-        // The first root is that of the local repositories, in the directory as it was when the cluster was made.
+        // The first root is `repos` in the directory where the cluster was created.
         let Some(made) = state.local_roots.first().and_then(|repos| repos.parent()) else { return Ok(()) };
         let same = |old: PathBuf| std::fs::canonicalize(&self.dir).is_ok_and(|new| new == old);
         if made == self.dir || std::fs::canonicalize(made).is_ok_and(same) {
@@ -226,13 +223,13 @@ impl Home {
         )))
     }
 
-    /// Write the cluster; the old file or the new one is there, whatever happens.
+    /// Write `cluster.json` atomically and durably.
     pub(crate) fn save(&self, state: &State) -> Result<()> {
         let text = serde_json::to_string_pretty(state).map_err(|error| Error::bug(format!("cluster.json: {error}")))?;
         fsx::write_durably(&self.state_file(), text.as_bytes())
     }
 
-    /// Keep other cofferctl commands out of this cluster while the file lives.
+    /// Lock the cluster against other cofferctl commands until the returned file is dropped.
     pub fn lock(&self) -> Result<File> {
         let path = self.dir.join("cluster.lock");
         let file = File::create(&path).context(|| format!("open {}", path.display()))?;
@@ -285,7 +282,7 @@ mod tests {
         for path in [&old, &new] {
             assert!(error.message().contains(&path.display().to_string()), "{error}");
         }
-        // Also when something else is there by now.
+        // Still rejected when another directory now exists at the old path.
         std::fs::create_dir(&old).unwrap();
         assert_eq!(moved().kind(), ErrorKind::Invalid);
     }

@@ -1,15 +1,15 @@
-//! Whether the accounts that every cluster begins with are open to other machines. Pure.
+//! Checks whether the built-in accounts are open to other machines without a password. Pure.
 
 use super::finding::Finding;
 use crate::sql::Row;
 use std::net::SocketAddr;
 
-/// They may do everything, from everywhere, and have no password at first.
+/// The built-in accounts: all privileges, from any host, and initially no password.
 const BUILT_IN: [&str; 2] = ["'root'@'%'", "'admin'@'%'"];
-/// Where a frontend takes logins.
+/// The frontend options for the listeners that accept logins.
 const DOORS: [&str; 2] = ["mysql_listen", "http_listen"];
 
-/// From the rows of SHOW ALL GRANTS and of ADMIN SHOW FRONTEND CONFIG.
+/// Check the accounts, given the rows of SHOW ALL GRANTS and ADMIN SHOW FRONTEND CONFIG.
 pub(super) fn judge(grants: &[Row], config: &[Row]) -> Vec<Finding> {
     let closed = |door: &&str| {
         let address = config.iter().find(|row| row.get("Key") == *door).map(|row| row.get("Value"));

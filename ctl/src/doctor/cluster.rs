@@ -1,48 +1,43 @@
-//! What the rows of SHOW FRONTENDS, BACKENDS, BROKER, REPOSITORIES and PARTITIONS say about the health of a cluster. Pure.
+//! Assesses cluster health from the rows of SHOW FRONTENDS, BACKENDS, BROKER, REPOSITORIES and PARTITIONS. Pure.
 
 use super::finding::Finding;
 use super::reach::judge_clock;
 use crate::sql::Row;
 use std::collections::BTreeSet;
 
-/// A disk fuller than this is to be known, percent.
+/// Disk usage in percent above which a warning is reported.
 const FULL_WARNING: f64 = 80.0;
-/// A disk fuller than this is a problem, percent.
+/// Disk usage in percent above which a problem is reported.
 const FULL_PROBLEM: f64 = 92.0;
 
-/// What a cluster says about itself.
+/// The results of the SHOW statements.
 #[derive(Debug, Default)]
 pub(crate) struct Shown {
-    /// SHOW FRONTENDS.
     pub(crate) frontends: Vec<Row>,
-    /// SHOW BACKENDS.
     pub(crate) backends: Vec<Row>,
-    /// SHOW BROKER.
     pub(crate) brokers: Vec<Row>,
-    /// SHOW REPOSITORIES.
     pub(crate) repositories: Vec<Row>,
-    /// Tables.
+    /// Replica status of the inspected tables.
     pub(crate) tables: Vec<TableShown>,
-    /// The sums of SHOW PROC "/cluster_health/tablet_health"; empty where it is not known.
+    /// The totals row of SHOW PROC "/cluster_health/tablet_health"; empty if the frontend does not support it.
     pub(crate) health: Vec<Row>,
-    /// Tables that were not looked at.
+    /// Number of tables that were not inspected.
     pub(crate) tables_left_out: usize,
 }
 
-/// A table and its replicas.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct TableShown {
     /// `database.table`.
     pub(crate) name: String,
     /// Smallest and largest number of replicas of its partitions.
     pub(crate) replicas: (usize, usize),
-    /// Replicas whose bytes are wrong.
+    /// Number of corrupt replicas.
     pub(crate) bad: usize,
-    /// Replicas that lack a version.
+    /// Number of replicas that lack a version.
     pub(crate) behind: usize,
 }
 
-/// Everything that can be said.
+/// All findings about the cluster.
 pub(crate) fn judge(shown: &Shown, own_version: &str) -> Vec<Finding> {
     let mut findings = frontends(&shown.frontends);
     findings.extend(shown.backends.iter().flat_map(backend));
@@ -75,7 +70,7 @@ fn frontends(rows: &[Row]) -> Vec<Finding> {
         findings.push(Finding::problem("nodes", "frontends", "there is no leader, so no change is possible", advice));
     }
     for row in rows {
-        // One that does not answer has not told its other ports.
+        // An unreachable frontend has not reported its other ports.
         let port = if is_true(row.get("Alive")) { "QueryPort" } else { "EditLogPort" };
         let about = format!("frontend {}", at(row, port));
         let role = if is_true(row.get("IsMaster")) { "leader" } else { "alive" };
@@ -151,7 +146,7 @@ fn broker(row: &Row) -> Finding {
     }
 }
 
-/// Brokers sign requests to S3, which have the time in them.
+/// Check a broker's clock, because S3 request signatures include the time.
 fn clock(row: &Row) -> Option<Finding> {
     let ahead_ms = row.get("ClockAheadMs").parse().ok()?;
     let about = format!("broker {} {}", row.get("Name"), at(row, "Port"));
@@ -235,7 +230,7 @@ fn tables(shown: &Shown, alive: usize) -> Vec<Finding> {
     findings
 }
 
-/// Tablets that lack replicas, of all databases.
+/// Report tablets with missing replicas, across all databases.
 fn health(total: &Row) -> Vec<Finding> {
     let count = |column: &str| total.get(column).parse::<u64>().unwrap_or(0);
     let (missing, unrecoverable) = (count("ReplicaMissingNum"), count("UnrecoverableNum"));

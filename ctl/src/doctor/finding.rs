@@ -1,61 +1,56 @@
-//! What a check found: how bad, about what, and what to do. Pure.
+//! The result of a check: severity, subject and advice. Pure.
 
 use crate::screen;
 use serde::Serialize;
 
-/// Where the guide is that findings name.
+/// Location of the guide that findings refer to.
 const GUIDE: &str = "The guide is /usr/share/doc/coffer-ctl/README.md, or deploy/README.md in the source tree.";
 
-/// How bad a finding is, in this order.
+/// Severity of a finding, in increasing order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
-    /// As it should be.
+    /// No action is needed.
     Ok,
-    /// Works, but something is to be known or done soon.
+    /// Works, but needs attention soon.
     Warning,
-    /// Does not work, or will lose something.
+    /// Does not work, or will cause a loss.
     Problem,
 }
 
-/// One finding.
+/// The result of one check on one subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
-    /// How bad.
     pub(crate) level: Level,
-    /// Which check.
     pub(crate) check: &'static str,
-    /// About what: a node, a disk, a table.
+    /// The subject, such as a node, disk or table.
     pub(crate) about: String,
-    /// What was seen.
+    /// What the check observed.
     pub(crate) found: String,
-    /// What to do; empty when nothing is.
+    /// The suggested fix; empty if none is needed.
     pub(crate) advice: String,
 }
 
 impl Finding {
-    /// All is well.
     pub(crate) fn ok(check: &'static str, about: &str, found: impl Into<String>) -> Finding {
         Finding { level: Level::Ok, check, about: about.to_owned(), found: found.into(), advice: String::new() }
     }
 
-    /// To be known.
     pub(crate) fn warning(check: &'static str, about: &str, found: impl Into<String>, advice: &str) -> Finding {
         Finding { level: Level::Warning, advice: advice.to_owned(), ..Finding::ok(check, about, found) }
     }
 
-    /// To be repaired.
     pub(crate) fn problem(check: &'static str, about: &str, found: impl Into<String>, advice: &str) -> Finding {
         Finding { level: Level::Problem, advice: advice.to_owned(), ..Finding::ok(check, about, found) }
     }
 }
 
-/// The worst there is.
+/// The highest severity among the findings.
 pub(crate) fn worst(findings: &[Finding]) -> Level {
     findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Ok)
 }
 
-/// For people: the worst last, where they look, each with what to do about it.
+/// Render the findings and their advice as text. The most severe come last, where they are most visible.
 pub(crate) fn text(findings: &[Finding], colours: bool) -> String {
     let mut sorted: Vec<&Finding> = findings.iter().collect();
     sorted.sort_by_key(|finding| finding.level);
@@ -81,7 +76,6 @@ pub(crate) fn text(findings: &[Finding], colours: bool) -> String {
     lines.join("\n")
 }
 
-/// For programs.
 pub(crate) fn json(findings: &[Finding]) -> serde_json::Value {
     serde_json::json!({ "level": worst(findings), "findings": findings })
 }

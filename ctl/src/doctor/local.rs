@@ -1,5 +1,5 @@
-//! Coffer on this machine: configuration files, the directories, the secret and the certificates they name, space, and what
-//! running processes may open.
+//! Checks this machine: configuration files, the directories, secrets and certificates that they refer to, free space,
+//! and the open-file limits of running processes.
 
 use super::finding::Finding;
 use super::reach;
@@ -10,20 +10,20 @@ use coffer_stdx::{Error, Result};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// A directory with less free space is a problem, percent.
+/// Free space in percent below which a problem is reported.
 const FREE_PROBLEM: u64 = 8;
-/// A directory with less free space is to be known, percent.
+/// Free space in percent below which a warning is reported.
 const FREE_WARNING: u64 = 20;
-/// A process that may open fewer files will fail when there are many tablets or connections.
+/// With a lower open-file limit, a process fails when it has many tablets or connections.
 const MIN_OPEN_FILES: u64 = 65_536;
-/// Programs, and the options of their configuration that name directories.
+/// Each role, with its configuration options that name directories.
 const ROLES: [(&str, &[&str]); 3] = [
     ("fe", &["meta_dir", "audit_dir", "local_roots"]),
     ("be", &["data_dirs", "local_roots"]),
     ("broker", &["local_roots"]),
 ];
 
-/// The configuration files of this machine and what they name.
+/// Check this machine's configuration files and the paths that they refer to.
 pub(crate) fn look(config_dir: &Path) -> Vec<Finding> {
     let (mut findings, running) = (Vec::new(), running());
     for (role, options) in ROLES {
@@ -49,26 +49,26 @@ pub(crate) fn look(config_dir: &Path) -> Vec<Finding> {
     findings
 }
 
-/// The limits of the Coffer processes here that are `wanted`.
+/// Check the limits of the local Coffer processes whose pid passes `wanted`.
 pub(super) fn processes(wanted: impl Fn(u32) -> bool) -> Vec<Finding> {
     running().into_iter().filter(|(pid, _)| wanted(*pid)).filter_map(|(pid, name)| limits(pid, &name)).collect()
 }
 
-/// The directories that a configuration names under some options.
+/// The directories that the given options name in a configuration.
 fn directories(text: &str, options: &[&str]) -> Result<Vec<PathBuf>> {
     let table: toml::Table =
         toml::from_str(text).map_err(|error| Error::invalid(error.to_string().trim().replace('\n', " ")))?;
     let mut found = Vec::new();
     for value in options.iter().filter_map(|option| table.get(*option)) {
         let texts = value.as_array().map_or_else(|| vec![value], |list| list.iter().collect());
-        // A data directory may have its capacity behind it.
+        // A data directory may have a `,capacity:` suffix.
         let path = |text: &str| PathBuf::from(text.split(",capacity:").next().unwrap_or(text).trim_end());
         found.extend(texts.into_iter().filter_map(toml::Value::as_str).filter(|text| !text.is_empty()).map(path));
     }
     Ok(found)
 }
 
-/// A frontend that tells others to find it on loopback is found by nobody.
+/// Warn if a frontend advertises a loopback address, which other machines cannot reach.
 fn host(role: &str, text: &str, about: &str) -> Option<Finding> {
     let table: toml::Table = toml::from_str(text).ok()?;
     let host = table.get("host").and_then(toml::Value::as_str).unwrap_or("127.0.0.1");
@@ -80,7 +80,7 @@ fn host(role: &str, text: &str, about: &str) -> Option<Finding> {
     })
 }
 
-/// The file that an option of a configuration names, where this user may look at it.
+/// The file that a configuration option names, unless this user lacks permission to read it.
 fn secret_file(text: &str, option: &str) -> Option<String> {
     let table: toml::Table = toml::from_str(text).ok()?;
     let file = table.get(option).and_then(toml::Value::as_str).filter(|file| !file.is_empty())?;
@@ -88,7 +88,6 @@ fn secret_file(text: &str, option: &str) -> Option<String> {
     (!hidden).then(|| file.to_owned())
 }
 
-/// The secret of the cluster that a configuration names.
 fn secret(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     let file = &secret_file(text, "cluster_secret_file")?;
     Some(match coffer_proto::secret::metrics_token_of(Path::new(file)) {
@@ -104,7 +103,7 @@ fn secret(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     })
 }
 
-/// The key that opens the secrets of repositories. Frontends answer without it, until somebody needs a repository.
+/// Check the key that decrypts repository secrets. A frontend runs without it until a repository is used.
 fn metadata_key(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     let file = &secret_file(text, "metadata_key_file")?;
     let advice = "copy it from another frontend, with mode 600 and owner coffer; see section 2 of the guide";
@@ -121,7 +120,7 @@ fn metadata_key(text: &str, reader: Option<&Writer>) -> Option<Finding> {
     })
 }
 
-/// The certificates that a configuration names, where this user may look at them.
+/// Check the certificates that a configuration names, if this user can read them.
 fn certificates(text: &str, about: &str) -> Option<Finding> {
     let table: toml::Table = toml::from_str(text).ok()?;
     let config: TlsConfig = match table.get("tls")?.clone().try_into() {
@@ -157,7 +156,7 @@ fn certificates(text: &str, about: &str) -> Option<Finding> {
     })
 }
 
-/// Certificate and key of a process of this machine, where this user may read them.
+/// The certificate and key files of a local process, if this user can read them.
 pub(crate) fn certificate(config_dir: &Path) -> Option<(PathBuf, PathBuf)> {
     ROLES.iter().find_map(|(role, _)| {
         let table: toml::Table =
@@ -188,7 +187,7 @@ fn directory(dir: &Path, writer: Option<&Writer>) -> Finding {
     }
 }
 
-/// Judge free and all blocks, free and all inodes.
+/// Assess free space; `blocks` and `inodes` are (free, total) pairs.
 fn space(about: &str, blocks: (u64, u64), inodes: (u64, u64)) -> Finding {
     let share = |(free, all): (u64, u64)| free.saturating_mul(100).checked_div(all).unwrap_or(100);
     let (bytes, files) = (share(blocks), share(inodes));
@@ -200,7 +199,7 @@ fn space(about: &str, blocks: (u64, u64), inodes: (u64, u64)) -> Finding {
     }
 }
 
-/// Processes of Coffer on this machine.
+/// Pid and name of each Coffer process on this machine.
 fn running() -> Vec<(u32, String)> {
     let Ok(entries) = std::fs::read_dir("/proc") else { return Vec::new() };
     let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());

@@ -1,4 +1,4 @@
-//! Tells the processes of one cluster from other Coffer processes on this machine, by the ports that they listen on.
+//! Distinguishes one cluster's processes from other Coffer processes on this machine by their listening ports.
 
 use std::collections::BTreeSet;
 use std::net::{ToSocketAddrs, UdpSocket};
@@ -13,8 +13,8 @@ pub(super) fn local_ports<'a>(addresses: impl Iterator<Item = &'a str>) -> BTree
     resolved.filter(|address| UdpSocket::bind((address.ip(), 0)).is_ok()).map(|address| address.port()).collect()
 }
 
-/// Whether the process listens on one of `ports`. The sockets of another user's process are hidden; it counts if the
-/// cluster has a port here and its configuration is in `config_dir`.
+/// Whether the process listens on one of `ports`. Another user's process hides its sockets, so it counts as a member if
+/// the cluster has a local port and the process's configuration is in `config_dir`.
 pub(super) fn is_member(pid: u32, ports: &BTreeSet<u16>, config_dir: &Path) -> bool {
     let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
     let Ok(descriptors) = std::fs::read_dir(format!("/proc/{pid}/fd")) else {

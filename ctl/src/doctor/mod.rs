@@ -1,7 +1,7 @@
-//! `cofferctl doctor`: look at a deployment and say what to do.
+//! `cofferctl doctor`: checks a deployment and suggests fixes. It changes nothing.
 //!
-//! Gathering and judging are apart: `cluster` and `accounts` judge rows that SHOW printed, `reach` ports and clocks,
-//! `local` this machine. Nothing is changed anywhere.
+//! Collection and assessment are separate: `cluster` and `accounts` assess SHOW rows, `reach` checks ports and clocks,
+//! and `local` checks this machine.
 
 mod accounts;
 mod cluster;
@@ -24,10 +24,9 @@ use reach::{Certificates, Port};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Tables whose replicas are looked at, each with three statements.
+/// Maximum number of tables whose replicas are inspected; each takes three statements.
 const MAX_TABLES: usize = 500;
 
-/// Run the checks and print what they found.
 pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
     let mut findings = local::look(&args.config_dir);
     let mysql = match &args.dir {
@@ -60,7 +59,7 @@ pub(crate) async fn run(args: &DoctorArgs) -> Result<ExitCode> {
     })
 }
 
-/// `own` are the files of a certificate and its key, to be shown to the ports between processes.
+/// Check a cluster. `own` is the client certificate and key file to present to the gRPC ports.
 async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir: &Path) -> Result<Vec<Finding>> {
     let address = login.address.clone();
     let shown = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
@@ -85,7 +84,7 @@ async fn of_cluster(login: Login, own: Option<(PathBuf, PathBuf)>, config_dir: &
         }
     };
     let mut findings = cluster::judge(&shown, env!("CARGO_PKG_VERSION"));
-    // An account that may not see them is told the rest.
+    // If the account may not run these statements, the other checks still run.
     let grants = session.query("SHOW ALL GRANTS").await.unwrap_or_default();
     let config = session.query("ADMIN SHOW FRONTEND CONFIG LIKE \"%listen\"").await.unwrap_or_default();
     findings.extend(accounts::judge(&grants, &config));
@@ -104,7 +103,7 @@ async fn gather(session: &mut Session) -> Result<Shown> {
         repositories: session.query("SHOW REPOSITORIES").await?,
         ..Shown::default()
     };
-    // An older frontend does not know the path.
+    // Older frontends do not support this path.
     let health = session.query("SHOW PROC \"/cluster_health/tablet_health\"").await.unwrap_or_default();
     shown.health = health.into_iter().filter(|row| row.get("DbId") == "Total").collect();
     let system = ["information_schema", "mysql"];
@@ -113,7 +112,7 @@ async fn gather(session: &mut Session) -> Result<Shown> {
         if system.contains(&database.as_str()) {
             continue;
         }
-        // A database dropped meanwhile is none of ours.
+        // Skip a database that was dropped in the meantime.
         let Ok(tables) = session.query(&format!("SHOW TABLES FROM `{database}`")).await else { continue };
         for table in tables {
             let table = table.cells().first().and_then(|(_, name)| name.clone()).unwrap_or_default();
@@ -141,7 +140,7 @@ async fn look_at_table(session: &mut Session, database: &str, table: &str) -> Re
     })
 }
 
-/// Every port that the rows tell of.
+/// Every port listed in the SHOW rows.
 fn ports(shown: &Shown) -> Vec<Port> {
     let of = |rows: &[Row], kind: &str, name: &str, ports: &[(&'static str, &str)]| -> Vec<Port> {
         let mut found = Vec::new();

@@ -1,7 +1,6 @@
-//! What of a cluster answers from here, and whose clock goes wrong.
+//! Checks which of a cluster's ports are reachable from this machine, and measures clock skew.
 //!
-//! A clock is read from the `Date` of an answer over HTTP, which has whole seconds; what is told is how far it is off at
-//! least.
+//! A node's clock is read from the HTTP `Date` header, which has whole seconds, so the reported skew is a lower bound.
 
 use super::finding::Finding;
 use crate::http;
@@ -12,39 +11,37 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// How long a port may take to answer.
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
-/// Ports tried at a time.
+/// Number of ports probed concurrently.
 const AT_ONCE: usize = 32;
-/// A clock that is off by more is to be known, milliseconds.
+/// Clock skew at which a warning is reported.
 const CLOCK_WARNING_MS: i64 = 2_000;
-/// A clock that is off by more is a problem, milliseconds: signatures of S3 fail from 15 minutes on.
+/// Clock skew at which a problem is reported. S3 signatures fail at 15 minutes.
 const CLOCK_PROBLEM_MS: i64 = 60_000;
 
-/// A certificate that ends so soon is to be known.
+/// A certificate that expires within this time gets a warning.
 pub(super) const ENDS_SOON: Duration = Duration::from_secs(30 * 86_400);
 
 /// A port of a node.
 #[derive(Debug, Clone)]
 pub(crate) struct Port {
-    /// Whose, such as `backend h:9050`.
+    /// The node, such as `backend h:9050`.
     pub(crate) node: String,
-    /// What for: `MySQL`, `HTTP`, `gRPC`.
+    /// The protocol: `MySQL`, `HTTP` or `gRPC`.
     pub(crate) purpose: &'static str,
     /// `host:port`.
     pub(crate) address: String,
 }
 
-/// What is known about certificates.
+/// TLS settings for the probes.
 #[derive(Debug)]
 pub(crate) struct Certificates {
-    /// Whose are believed.
     pub(crate) authority: Authority,
-    /// Whether we show one, too.
+    /// Whether the probes present a client certificate.
     pub(crate) own: bool,
 }
 
-/// Try every port, and ask those of HTTP for the time. With an authority, look at the certificates too.
+/// Probe every port and read the clock from the HTTP ports. If a CA is given, also check the certificates.
 pub(crate) async fn look(ports: Vec<Port>, certificates: Option<Certificates>) -> Vec<Finding> {
     let tried = stream::iter(ports).map(|port| look_at(port, certificates.as_ref())).buffered(AT_ONCE);
     tried.collect::<Vec<_>>().await.into_iter().flatten().collect()
@@ -70,7 +67,7 @@ async fn look_at(port: Port, certificates: Option<&Certificates>) -> Vec<Finding
     };
     let mut findings = vec![Finding::ok("ports", &about, "is reachable")];
     match (port.purpose, certificates) {
-        // A frontend showed its certificate when it was asked; the other way begins in plain text.
+        // The frontend's certificate was already checked at login, and the MySQL protocol starts in plain text.
         ("MySQL", _) => {}
         (_, Some(certificates)) => findings.extend(secure(&port, &about, open, certificates).await),
         ("HTTP", None) => findings.extend(plain(&port, &about).await),
@@ -79,7 +76,7 @@ async fn look_at(port: Port, certificates: Option<&Certificates>) -> Vec<Finding
     findings
 }
 
-/// The certificate of a port, and of one for HTTP the clock.
+/// Check a port's certificate and, for an HTTP port, the node's clock.
 async fn secure(port: &Port, about: &str, open: TcpStream, certificates: &Certificates) -> Vec<Finding> {
     let host = port.address.rsplit_once(':').map_or(port.address.as_str(), |(host, _)| host);
     let greeted = match tokio::time::timeout(CONNECT_LIMIT, certificates.authority.greet(host, open)).await {
@@ -114,7 +111,7 @@ async fn secure(port: &Port, about: &str, open: TcpStream, certificates: &Certif
     findings
 }
 
-/// Certificates that were made together end together, and the processes lose each other at that moment.
+/// Warns about an expiring certificate. Those issued together expire together, disconnecting all processes at once.
 pub(super) fn ends_soon(about: &str) -> Finding {
     let found = format!("the certificate expires within {} days", ENDS_SOON.as_secs() / 86_400);
     Finding::warning(
@@ -125,7 +122,7 @@ pub(super) fn ends_soon(about: &str) -> Finding {
     )
 }
 
-/// What a port for gRPC makes of our certificate.
+/// Report whether a gRPC port accepted the client certificate.
 fn judge_greeting(about: &str, went: std::io::Result<()>) -> Finding {
     let advice = "install certificates from the same CA on every machine (cofferctl certs), then restart the process";
     match went {
@@ -138,7 +135,7 @@ fn judge_greeting(about: &str, went: std::io::Result<()>) -> Finding {
     }
 }
 
-/// The clock behind a port for HTTP without TLS.
+/// Check a node's clock over plain HTTP.
 async fn plain(port: &Port, about: &str) -> Option<Finding> {
     let open = tokio::time::timeout(CONNECT_LIMIT, TcpStream::connect(&port.address)).await.ok()?.ok()?;
     Some(judge_answer(port, about, health(&port.address, open).await))
@@ -152,7 +149,7 @@ fn judge_answer(port: &Port, about: &str, off_ms: Option<i64>) -> Finding {
     )
 }
 
-/// How far the clock behind a connection is ahead of ours, milliseconds; 0 as long as it may be right.
+/// Milliseconds by which the peer's clock is ahead of the local one; 0 if within the measurement error.
 async fn health<S: AsyncRead + AsyncWrite + Unpin>(address: &str, stream: S) -> Option<i64> {
     let before = now_ms();
     let answer = http::ask(stream, address, "/api/health").await?;
@@ -160,7 +157,6 @@ async fn health<S: AsyncRead + AsyncWrite + Unpin>(address: &str, stream: S) -> 
     Some(off_by(before, after, http_date(header_date(&answer)?)?.checked_mul(1_000)?))
 }
 
-/// The date among the headers of an answer.
 fn header_date(answer: &[u8]) -> Option<&str> {
     let end = answer.windows(4).position(|four| four == b"\r\n\r\n")?;
     let headers = std::str::from_utf8(&answer[..end]).ok()?;
@@ -172,7 +168,8 @@ fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// The other clock showed the second that begins at `shown` at some time between `before` and `after`.
+/// The smallest possible skew, given that the peer's clock read the second starting at `shown` at some local time
+/// between `before` and `after`.
 fn off_by(before: i64, after: i64, shown: i64) -> i64 {
     if shown > after {
         shown - after
@@ -183,7 +180,7 @@ fn off_by(before: i64, after: i64, shown: i64) -> i64 {
     }
 }
 
-/// What is to be said of a clock that is so far ahead of another one.
+/// The finding for a node whose clock is `off_ms` ahead of that of `other`.
 pub(super) fn judge_clock(node: &str, off_ms: i64, other: &str) -> Finding {
     let way = if off_ms > 0 { "ahead of" } else { "behind" };
     let found = format!("{:.1} s {way} {other}", off_ms.unsigned_abs() as f64 / 1e3);
@@ -195,7 +192,7 @@ pub(super) fn judge_clock(node: &str, off_ms: i64, other: &str) -> Finding {
     }
 }
 
-/// Seconds since 1970 of `Sun, 22 Nov 2026 20:17:51 GMT`.
+/// Parse an HTTP date such as `Sun, 22 Nov 2026 20:17:51 GMT` into Unix seconds.
 fn http_date(text: &str) -> Option<i64> {
     const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
     let mut words = text.split_once(", ")?.1.split(' ');

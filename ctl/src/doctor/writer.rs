@@ -1,50 +1,50 @@
-//! Whether the processes of this machine may write where their configuration says. A directory belongs to somebody, and a
-//! unit of systemd sees most of the file system read-only, however it is mounted: what a process that runs sees is asked of
-//! the kernel, else what its unit will see of systemd.
+//! Checks whether local processes can write to their configured directories. That depends on ownership, and on systemd,
+//! which makes most of the file system read-only for a unit. A running process's view is read from `/proc`; otherwise
+//! it is derived from the unit's settings.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Bits of a mode that let enter a directory and change what is in it.
+/// The write and execute permission bits, which are needed to modify a directory.
 const WRITE_AND_ENTER: u32 = 0o3;
 
-/// Who writes for a role.
+/// The user, groups and file system view with which a role's process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Writer {
-    /// For people, such as `coffer-be`.
+    /// Display name, such as `coffer-be`.
     name: String,
     uid: u32,
     groups: Vec<u32>,
     sees: Sees,
 }
 
-/// What is known about the file system as it sees it.
+/// The process's view of the file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Sees {
     /// The text of `/proc/PID/mountinfo`.
     Mounts(String),
-    /// Nothing can be written but below these.
+    /// Only paths below these directories are writable.
     Only(Vec<PathBuf>),
     All,
 }
 
 impl Writer {
-    /// The process that runs with this configuration, else the unit; `None` where there is neither.
+    /// Inspect the process that runs with this configuration, or else its systemd unit. `None` if neither exists.
     pub(super) fn of(role: &str, config: &Path, running: &[(u32, String)]) -> Option<Writer> {
         let name = format!("coffer-{role}");
         let own = running.iter().filter(|(_, running)| *running == name);
         own.filter_map(|(pid, _)| process(*pid, &name, config)).next().or_else(|| unit(&name))
     }
 
-    /// Why it cannot write to a directory, and what to do.
+    /// Why the process cannot write to `dir`, and the suggested fix.
     pub(super) fn hindered(&self, dir: &Path) -> Option<(String, String)> {
         let meta = dir.metadata().ok()?;
         let real = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
         self.judge(&real, (meta.uid(), meta.gid()), meta.mode())
     }
 
-    /// Why it cannot read a file that only its owner may read, and what to do.
+    /// Why the process cannot read an owner-only file, and the suggested fix.
     pub(super) fn kept_out(&self, file: &Path) -> Option<(String, String)> {
         let owner = file.metadata().ok()?.uid();
         (self.uid != 0 && self.uid != owner).then(|| {
@@ -85,7 +85,7 @@ fn process(pid: u32, name: &str, config: &Path) -> Option<Writer> {
     Some(Writer { name: name.to_owned(), uid, groups, sees: Sees::Mounts(text("mountinfo")?) })
 }
 
-/// Effective user, and groups, of the text of `/proc/PID/status`.
+/// Parse the effective user id and the groups from `/proc/PID/status`.
 fn identity(status: &str) -> Option<(u32, Vec<u32>)> {
     let numbers = |field: &str| -> Option<Vec<u32>> {
         let line = status.lines().find_map(|line| line.strip_prefix(field))?;
@@ -96,7 +96,7 @@ fn identity(status: &str) -> Option<(u32, Vec<u32>)> {
     Some((*numbers("Uid:")?.get(1)?, groups))
 }
 
-/// Whether the mount that a directory lies on is read-only, by the text of `/proc/PID/mountinfo`.
+/// Whether `dir` is on a read-only mount, according to the text of `/proc/PID/mountinfo`.
 fn is_read_only(mounts: &str, dir: &Path) -> bool {
     let mut found = (0, false);
     for line in mounts.lines() {
@@ -104,7 +104,7 @@ fn is_read_only(mounts: &str, dir: &Path) -> bool {
         let mut fields = own.split(' ').skip(4);
         let (Some(point), Some(options)) = (fields.next(), fields.next()) else { continue };
         let point = point.replace("\\040", " ");
-        // What is mounted later lies above.
+        // The longest mount point wins, and a later mount hides an earlier one at the same path.
         if dir.starts_with(&point) && point.len() >= found.0 {
             let read_only = |options: &str| options.split(',').any(|option| option == "ro");
             found = (point.len(), read_only(options) || of_file_system.split(' ').next_back().is_some_and(read_only));
@@ -120,7 +120,7 @@ fn unit(name: &str) -> Option<Writer> {
     of_unit(name, &String::from_utf8_lossy(&shown.stdout), &users)
 }
 
-/// From what systemctl shows of a unit, and `/etc/passwd`.
+/// Build a `Writer` from the output of `systemctl show` and the text of `/etc/passwd`.
 fn of_unit(name: &str, shown: &str, users: &str) -> Option<Writer> {
     let value = |key: &str| shown.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     value("LoadState").filter(|state| *state == "loaded")?;

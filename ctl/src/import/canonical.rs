@@ -8,7 +8,7 @@ use twox_hash::XxHash64;
 /// Deeper JSON is compared as text.
 const MAX_DEPTH: usize = 128;
 
-/// Keeps values of different types apart.
+/// Mixed into a hash, so that values of different types hash differently.
 #[derive(Clone, Copy)]
 enum Tag {
     Null = 1,
@@ -83,7 +83,7 @@ fn number(text: &[u8]) -> Option<u64> {
             }
             b'0' => zeros += 1,
             b'1'..=b'9' => {
-                // Zeros count only between other digits.
+                // Zeros are hashed only when they lie between non-zero digits.
                 let before = digits.map_or(0, |digits| digits.wrapping_add((zeros as u64) << 8));
                 digits = Some(before.wrapping_mul(MULTIPLIER).wrapping_add(u64::from(*byte)).wrapping_mul(MULTIPLIER));
                 zeros = 0;
@@ -122,7 +122,7 @@ impl<'a> Document<'a> {
             return self.list(Tag::Array, b']', |this, state| Some(mix(state, this.value(depth + 1)?)));
         }
         if self.eat(b'{') {
-            // A sum, because the order of members does not matter.
+            // Sum the members' hashes, because their order does not matter.
             return self.list(Tag::Object, b'}', |this, state| {
                 let key = this.string().or_else(|| this.word(b":").map(bytes))?;
                 this.eat(b':').then_some(())?;
@@ -153,7 +153,7 @@ impl<'a> Document<'a> {
         Some(mix(tag as u64, state))
     }
 
-    /// The hash of the quoted string that comes next, if one does.
+    /// Consumes the next quoted string, if any, and returns its hash.
     fn string(&mut self) -> Option<u64> {
         let text = self.rest.trim_ascii_start();
         text.starts_with(b"\"").then_some(())?;
@@ -180,7 +180,7 @@ impl<'a> Document<'a> {
 mod tests {
     use super::*;
 
-    /// Texts of one group are equal, and differ from NULL and from every other group.
+    /// Asserts that the texts in a group hash equally, and differently from NULL and from every other group.
     fn check(kind: Kind, groups: &[&[&str]]) {
         let mut seen = std::collections::HashSet::from([hash(kind, None)]);
         for group in groups {

@@ -1,4 +1,4 @@
-//! Row counts and checksums that do not depend on the order of rows, so that those of chunks add up. Pure.
+//! Row counts and checksums that do not depend on row order, so that the results for chunks can be summed. Pure.
 
 use super::canonical::{hash, mix};
 use super::table::{Column, Kind};
@@ -6,7 +6,7 @@ use super::table::{Column, Kind};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Checksum {
     pub(super) rows: u64,
-    /// Over whole rows; it changes when values move between rows.
+    /// Checksum over whole rows; it changes when values move between rows.
     of_rows: u64,
     of_columns: Vec<u64>,
 }
@@ -39,7 +39,7 @@ impl Checksum {
         format!("{:016x}", self.of_rows)
     }
 
-    /// How the target differs from this source, if it does.
+    /// Describes how `target` differs from this source checksum; `None` if they are equal.
     pub(super) fn difference(&self, target: &Checksum, columns: &[Column]) -> Option<String> {
         if self.rows != target.rows {
             return Some(format!("the source has {} rows and the target {}", self.rows, target.rows));

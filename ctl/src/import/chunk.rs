@@ -57,7 +57,7 @@ pub(super) async fn checksum(server: &Server, table: &Table, columns: &str, chun
     Ok(reader.checksum)
 }
 
-/// The copy of one chunk. It can be run again after any failure, because a label loads only once.
+/// Copies one chunk. Safe to retry after any failure, because the target loads each label only once.
 pub(super) struct Transfer<'a> {
     pub(super) source: &'a Server,
     pub(super) target: &'a Server,
@@ -68,9 +68,9 @@ pub(super) struct Transfer<'a> {
 }
 
 pub(super) struct Copied {
-    /// Rows that the target took.
+    /// Rows that the target accepted.
     pub(super) rows: u64,
-    /// Of the rows at the source.
+    /// Checksum of the rows at the source.
     pub(super) checksum: Checksum,
 }
 
@@ -85,7 +85,7 @@ impl Transfer<'_> {
         let (finished, mut sent) = oneshot::channel();
         let rest = futures::stream::try_unfold((reader, finished), |(mut reader, finished)| async move {
             let Some(batch) = reader.next_batch().await? else {
-                // The receiver is gone only if the load has failed.
+                // The receiver is dropped only if the load has failed.
                 let _ = finished.send(reader.checksum);
                 return Ok(None);
             };

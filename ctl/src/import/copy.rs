@@ -17,17 +17,16 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
 
-/// Long enough for a restart or an election.
+/// The retry policy; long enough to outlast a restart or an election.
 const RETRIES: Policy = Policy { attempts: 6, first_ms: 1_000, max_ms: 16_000 };
 
-/// What the tasks of one import share.
 pub(super) struct Copier {
     pub(super) source: Server,
     pub(super) target: Server,
     pub(super) client: Client,
     pub(super) journal: Journal,
     pub(super) meter: Meter,
-    /// One permit per chunk that may be read at a time, over all tables.
+    /// Limits the number of chunks being read concurrently, across all tables.
     pub(super) slots: Arc<Semaphore>,
     pub(super) parallel: u64,
     pub(super) chunk_rows: u64,
@@ -82,13 +81,14 @@ impl Copier {
             let copied = RETRIES.run(|| transfer.run()).await?;
             (copied.rows, copied.checksum)
         };
-        // Also for a load that only the target remembered, because it forgets labels after some days.
+        // Also record a load known only from its label at the target, because labels expire after some days.
         self.journal.append(&Record::Loaded { table: table.name.clone(), chunk: number, rows })?;
         self.meter.copied(checksum.rows);
         Ok(checksum)
     }
 
-    /// The target is split on its own, because its partition names and collation may differ from the source's.
+    /// Checksum the target table. It is split separately, because its partition names and collation may differ from the
+    /// source's.
     async fn read_back(self: &Arc<Self>, table: &Arc<Table>) -> Result<Checksum> {
         let chunk_rows = self.chunk_rows.max(table.rows.div_ceil(self.parallel));
         let chunks = RETRIES.run(|| split(&self.target, table, chunk_rows)).await?;

@@ -1,11 +1,11 @@
-//! Rows as the body of a stream load, in a form that keeps every byte. Pure.
+//! Encodes rows as lossless CSV for a stream load. Pure.
 
 /// The load headers that describe the body. `strict_mode` keeps an empty value from becoming NULL.
 pub(super) const HEADERS: [(&str, &str); 4] =
     [("format", "csv"), ("column_separator", ","), ("enclose", "\""), ("strict_mode", "true")];
 
-/// The start of a body. A backend refuses a file whose first 4 KiB look like UTF-16 or an archive, as binary values can;
-/// it skips blank lines.
+/// Blank lines to start a body with. The backend skips them, but it rejects a file whose first 4 KiB look like UTF-16
+/// or an archive, as binary values can.
 pub(super) fn preamble() -> Vec<u8> {
     vec![b'\n'; 4 << 10]
 }

@@ -15,7 +15,7 @@ use std::sync::{Mutex, PoisonError};
 
 const FILE: &str = "journal.jsonl";
 
-/// What a journal belongs to. It has no passwords.
+/// The source and target that a journal belongs to. Contains no passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) from: String,
@@ -24,13 +24,12 @@ pub(super) struct Request {
     pub(super) to_database: String,
 }
 
-/// The copy of one table.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
-    /// The start of its labels; a table that is copied again gets a new one.
+    /// Prefix of the load labels; a table that is copied again gets a new one.
     pub(super) prefix: String,
     pub(super) chunks: Vec<String>,
-    /// Rows by chunk number.
+    /// Loaded row counts by chunk number.
     #[serde(skip)]
     pub(super) loaded: BTreeMap<usize, u64>,
 }
@@ -68,7 +67,7 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// What earlier runs recorded, without creating or changing anything.
+    /// Read the progress of earlier runs without creating or changing anything.
     pub(super) fn peek(dir: &Path, request: &Request) -> Result<Saved> {
         let path = dir.join(FILE);
         match std::fs::read(&path) {
@@ -82,7 +81,7 @@ impl Journal {
         fsx::create_dir(dir)?;
         let path = dir.join(FILE);
         let opening = || format!("open {}", path.display());
-        // Chunk bounds are values of the tables.
+        // Mode 600, because chunk bounds contain table data.
         let mut file = File::options().read(true).append(true).create(true).mode(0o600).open(&path).context(opening)?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => {
@@ -112,14 +111,14 @@ impl Journal {
         let length = file.metadata().context(writing)?.len();
         let written = file.write_all(&line).and_then(|()| file.sync_data());
         if written.is_err() {
-            // Other tables go on, and their records must not follow half a line.
+            // Truncate the partial line, because other tables continue to append records.
             let _ = file.set_len(length);
         }
         written.context(writing)
     }
 }
 
-/// Without the part of a line that a crash left at the end.
+/// Strip a partial last line left by a crash.
 fn complete_lines(bytes: &[u8]) -> &[u8] {
     &bytes[..bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1)]
 }

@@ -5,13 +5,13 @@ use std::ops::Range;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Token<'a> {
-    /// As written, with its quotes.
+    /// The token's source text, including quotes.
     pub(super) text: &'a str,
     pub(super) span: Range<usize>,
 }
 
 impl Token<'_> {
-    /// Whether it is this keyword or symbol.
+    /// Whether the token is this keyword or symbol, ignoring case.
     pub(super) fn is(&self, word: &str) -> bool {
         self.text.eq_ignore_ascii_case(word)
     }
@@ -39,7 +39,7 @@ impl Token<'_> {
     }
 }
 
-/// Servers print clauses of a table inside comments, so those are split like other text.
+/// Tokenizes `sql`, including the text of comments, because servers print table clauses inside them.
 pub(super) fn tokens(sql: &str) -> Vec<Token<'_>> {
     let found = lex::tokens(sql, Comments::AsText).filter(|(kind, _)| *kind != Kind::Blank);
     found.map(|(_, span)| Token { text: &sql[span.clone()], span }).collect()

@@ -157,7 +157,7 @@ async fn plan_all(
                 screen::line(&report.planned(&plan, &planner.target.database));
                 accepted.push(plan);
             }
-            // These say nothing about the table.
+            // These errors are not specific to the table, so abort the import.
             Err(error) if error.kind().is_transient() || error.reason() == Some(Reason::NoLeader) => return Err(error),
             Err(error) => screen::line(&report.refused(&table.name, &error)),
         }

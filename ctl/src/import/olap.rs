@@ -1,4 +1,5 @@
-//! Tables of Doris, StarRocks and Coffer: SHOW CREATE TABLE is passed on, with no more replicas than the target can place. Pure.
+//! Table definitions from Doris, StarRocks and Coffer. SHOW CREATE TABLE is passed through, with replica counts capped
+//! at what the target can place. Pure.
 
 use super::lexer::{Token, tokens};
 use super::table::{Column, Kind, Literal, SplitKey, Table};
@@ -15,7 +16,7 @@ pub(super) fn table(name: &str, create: &str, columns: &[Row], backends: Option<
     for column in columns {
         let name = column.get("Field").to_owned();
         let (kind, literal) = classify(column.get("Type"));
-        // NOT NULL is printed in several ways, and a needless IS NULL costs nothing.
+        // Assume nullable: servers print NOT NULL in several ways, and a redundant IS NULL costs nothing.
         let key = literal.map(|literal| SplitKey { name: name.clone(), literal, nullable: true, unique: false });
         table.split_keys.extend(key);
         table.columns.push(Column { select: quote_identifier(&name), name, kind });
@@ -47,7 +48,7 @@ fn definition(create: &str, backends: Option<u32>) -> Result<(String, Vec<String
         let start: Vec<&str> = all.iter().take(3).map(|token| token.text).collect();
         return Err(Error::not_supported(format!("it is not an ordinary table: {} ...", start.join(" "))));
     };
-    // The target runs every statement of a packet, and only CREATE TABLE was asked for.
+    // Reject additional statements, because the target would run every statement in the packet.
     let end = all.iter().position(|token| token.is(";")).unwrap_or(all.len());
     if end + 1 < all.len() || end < open {
         return Err(Error::not_supported("SHOW CREATE TABLE printed more than one statement"));

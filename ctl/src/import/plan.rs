@@ -32,7 +32,7 @@ pub(super) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// An error that is not transient is the reason why the table cannot be imported.
+    /// Plan one table. A non-transient error means that the table cannot be imported.
     pub(super) async fn plan(&self, listed: &Listed) -> Result<Planned> {
         let mut table = Table { bytes: listed.bytes, ..self.describe(listed).await.context(|| "source")? };
         let start = match self.existing.iter().find(|existing| existing.name == table.name) {
@@ -68,7 +68,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Decide about a table that the target already has.
+    /// Decide how to proceed with a table that already exists at the target.
     async fn examine(&self, table: &Table) -> Result<Start> {
         let (mut session, name) = (self.target.session(), self.target.qualified(&table.name));
         let mut progress = self.saved.get(&table.name).cloned();
@@ -115,7 +115,7 @@ fn decide(target_rows: u64, progress: Option<Progress>) -> Result<Start> {
     }
 }
 
-/// The server's answer without the start of the statement, which says nothing about a refused definition.
+/// Strip the quoted start of the statement from a server error; it does not help explain a rejected definition.
 fn without_statement(error: Error) -> Error {
     let answer = error.message().find(&format!("ERROR {} (", error.number())).unwrap_or(0);
     Error::new(error.kind(), &error.message()[answer..]).with_reason(error.reason())
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_copy_resumes_unless_its_table_was_emptied() {
-        // A complete table is only compared, whatever has happened to it since.
+        // A fully loaded table is only compared, even if it has changed since.
         for (target_rows, loaded) in [(0, &[][..]), (0, &[0][..]), (5, &[5][..]), (9, &[5, 5][..])] {
             assert_eq!(decide(target_rows, Some(progress(loaded))).unwrap(), Start::Resume(progress(loaded)));
         }

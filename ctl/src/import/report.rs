@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Without a terminal, progress is a line at most this often.
+/// Minimum interval between progress lines when there is no terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ struct Entry {
     target_checksum: Option<String>,
 }
 
-/// Every table by name. Each method returns the lines that tell what it recorded.
+/// The result of each table, by name. The methods that record a result return the text to print.
 #[derive(Debug, Default)]
 pub(super) struct Report {
     tables: BTreeMap<String, Entry>,

@@ -6,7 +6,7 @@ use coffer_mysql::quote_identifier;
 use coffer_stdx::{Error, Result};
 use std::collections::HashMap;
 
-/// A chunk may take as long as its load: three days.
+/// Timeout for reading a chunk: three days, the same as for its load.
 pub(super) const CHUNK_TIMEOUT_S: u32 = 259_200;
 
 /// One database of one server.
@@ -29,7 +29,7 @@ pub(super) struct Listed {
 }
 
 impl Listed {
-    /// Whether it has no rows of its own to copy.
+    /// Whether this is a view or a sequence, which has no rows to copy.
     pub(super) fn is_derived(&self) -> bool {
         self.table_type.contains("VIEW") || self.table_type == "SEQUENCE"
     }
@@ -110,7 +110,7 @@ pub(super) async fn show_create(session: &mut Session, table: &str) -> Result<St
     Ok(rows.first().map_or("", |row| cell(row, 1)).to_owned())
 }
 
-/// The rows of a table, which a PARTITION clause may follow.
+/// Count a table's rows. `table` may be followed by a PARTITION clause.
 pub(super) async fn count(session: &mut Session, table: &str) -> Result<u64> {
     let row = session.query(&format!("SELECT count(*) AS n FROM {table}")).await?.pop();
     row.ok_or_else(|| Error::bug("a count without a row"))?.number("n")

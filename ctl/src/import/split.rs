@@ -9,9 +9,9 @@ use crate::sql::Session;
 use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::Result;
 
-/// Stored bytes of a chunk. Its text can be ten times as long, and must fit into one load.
+/// Size limit of a chunk in stored bytes. Its text can be ten times as large and must fit into one load.
 const CHUNK_BYTES: u64 = 256 << 20;
-/// The same when every chunk costs a scan of the whole table.
+/// Size limit of a chunk when each chunk needs a full table scan.
 const UNINDEXED_CHUNK_BYTES: u64 = 2 << 30;
 /// The row limit splits a partition into at most this many ranges, and the size limit into at most `MAX_RANGES`.
 const MAX_RANGES_BY_ROWS: u64 = 256;
@@ -19,7 +19,7 @@ const MAX_RANGES: u64 = 4_096;
 const SAMPLES_PER_RANGE: u64 = 16;
 /// Longer values are not used as bounds.
 const MAX_BOUND_BYTES: u32 = 255;
-/// Columns that are sampled before the best one is taken.
+/// Maximum number of columns sampled to choose a split key.
 const MAX_KEYS_TRIED: usize = 3;
 
 /// The chunks of `table` at `server`, of about `chunk_rows` rows each.
@@ -72,7 +72,8 @@ struct Sampler<'a> {
 }
 
 impl Sampler<'_> {
-    /// The ranges of the first key with enough distinct values, or else of the one with the most; none for one chunk.
+    /// Range conditions on the first key with enough distinct values, or else on the key with the most. Empty for a
+    /// single chunk.
     async fn best_conditions(&self, session: &mut Session, keys: &[SplitKey]) -> Result<Vec<String>> {
         let mut best = Vec::new();
         let usable = |key: &&SplitKey| key.literal != Literal::Hex || self.dialect != Dialect::Olap;
@@ -89,7 +90,7 @@ impl Sampler<'_> {
         Ok(best)
     }
 
-    /// Ascending literals. The server sorts them, because only it knows the column's collation.
+    /// Range bounds as ascending SQL literals. The server sorts them, because only it knows the column's collation.
     async fn bounds(&self, session: &mut Session, key: &SplitKey) -> Result<Vec<String>> {
         let (column, from) = (quote_identifier(&key.name), self.from);
         if key.unique && key.literal == Literal::Integer {
@@ -118,7 +119,7 @@ impl Sampler<'_> {
     }
 }
 
-/// Equal steps, if unique integers fill enough of their span for the ranges to be about even.
+/// Evenly spaced bounds, if the unique integers are dense enough to give ranges of similar size.
 fn dense_bounds(min: i128, max: i128, rows: u64, ranges: u64) -> Option<Vec<String>> {
     let (span, ranges) = (max.checked_sub(min)?.checked_add(1)?, i128::from(ranges));
     let bounds = (1..ranges).map(|step| (min + span * step / ranges).to_string());

@@ -1,6 +1,6 @@
 //! A stream load client over HTTP or HTTPS, for bodies that are produced while they are sent.
 //!
-//! Such a body cannot be sent twice, so the frontend is asked for a backend with an empty request first.
+//! Such a body cannot be resent after a redirect, so an empty request first asks the frontend for a backend.
 
 use super::csv;
 use super::server::CHUNK_TIMEOUT_S;
@@ -23,13 +23,12 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// For connecting, and for the frontend's answer, which may wait for an election.
+/// Timeout for connecting, and for the frontend's response, which may wait for an election.
 const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 type Body = UnsyncBoxBody<Bytes, Error>;
 
-/// One load.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Load<'a> {
     pub(super) database: &'a str,
@@ -40,7 +39,7 @@ pub(super) struct Load<'a> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// This many rows are visible.
+    /// The load is visible, with this row count.
     Visible(u64),
     /// This load committed, but its rows are not visible yet.
     Committed,
@@ -58,7 +57,7 @@ struct Answer {
     number_loaded_rows: u64,
 }
 
-/// It has no `Debug`, because it holds a password.
+/// A stream load client. It does not implement `Debug`, because it holds a password.
 pub(super) struct Client {
     frontend: Url,
     authorization: String,
@@ -77,7 +76,7 @@ impl Client {
         Ok(Client { frontend, authorization: format!("Basic {credentials}"), authority })
     }
 
-    /// Fail unless the frontend answers.
+    /// Fail unless the frontend's HTTP port responds.
     pub(super) async fn check(&self) -> Result<()> {
         let mut url = self.frontend.clone();
         url.set_path("/api/health");
@@ -88,7 +87,7 @@ impl Client {
         })
     }
 
-    /// Load `rows`. If the stream fails or is dropped, the request breaks off and the backend aborts the load.
+    /// Load `rows`. If the stream fails or is dropped, the request is cut off and the backend aborts the load.
     pub(super) async fn load(
         &self,
         load: Load<'_>,
@@ -99,7 +98,7 @@ impl Client {
             path.clear().extend(["api", load.database, load.table, "_stream_load"]);
         }
         let redirect = within_limit(&url, self.send(&url, self.request(&url, load, empty())?)).await?;
-        // The location contains the password, so no message shows it.
+        // The redirect URL contains the password, so keep it out of error messages.
         let location = redirect.headers().get(LOCATION).and_then(|value| Url::parse(value.to_str().ok()?).ok());
         let Some(backend) = location.filter(|backend| backend.scheme() == url.scheme()) else {
             return outcome(&redirect).and(Err(Error::conflict("the frontend did not name a backend for the load")));
@@ -142,7 +141,7 @@ impl Client {
     }
 }
 
-/// One request on a connection of its own, which closes when this future is dropped.
+/// Send one request on a dedicated connection, which closes when this future is dropped.
 async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     request: Request<Body>,
@@ -152,7 +151,7 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         let (head, body) = sender.send_request(request).await?.into_parts();
         Ok(Response::from_parts(head, Limited::new(body, MAX_ANSWER_BYTES).collect().await?.to_bytes()))
     };
-    // The request reports whatever breaks the connection.
+    // Connection errors surface through the request future.
     let driver = async {
         let _ = connection.await;
         std::future::pending().await
@@ -178,7 +177,7 @@ fn outcome(response: &Response<Bytes>) -> Result<Outcome> {
         "Label Already Exists" => Ok(Outcome::LabelTaken),
         _ if matches!(code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => Err(Error::denied(answer.message)),
         _ if answer.message.contains(DATA_QUALITY_ERROR) => Err(Error::conflict(answer.message)),
-        // The answer does not say whether a failure will pass, and the label makes another try safe.
+        // The response does not say whether the failure is transient. Assume so, because the label makes a retry safe.
         _ => Err(Error::unavailable(answer.message)),
     }
 }

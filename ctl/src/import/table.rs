@@ -1,8 +1,7 @@
-//! A source table as the import sees it, whatever its server.
+//! A server-independent description of a source table.
 
 use coffer_mysql::quote_identifier;
 
-/// The SQL that a server speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
     /// Doris, StarRocks and Coffer.
@@ -11,7 +10,7 @@ pub(super) enum Dialect {
     MySql,
 }
 
-/// Which texts of a column mean the same value.
+/// How a column's text values are normalized for comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Integers and decimals.
@@ -31,7 +30,7 @@ pub(super) enum Kind {
 pub(super) struct Column {
     pub(super) name: String,
     pub(super) kind: Kind,
-    /// The expression that reads it from the source without loss.
+    /// The expression that reads the column from the source without loss.
     pub(super) select: String,
 }
 
@@ -60,7 +59,7 @@ pub(super) struct Table {
     /// The target's CREATE TABLE statement after the table name.
     pub(super) definition: String,
     pub(super) columns: Vec<Column>,
-    /// Candidates, the best first.
+    /// Candidate split keys, best first.
     pub(super) split_keys: Vec<SplitKey>,
     /// Reading a range of a split key does not read the whole table.
     pub(super) ranges_are_cheap: bool,

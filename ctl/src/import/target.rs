@@ -1,4 +1,4 @@
-//! What the import asks the target cluster: its backends, its HTTP address, and the fate of a load.
+//! Queries to the target cluster for its backends, its HTTP address and the outcome of a load.
 
 use super::server::Server;
 use crate::sql::Session;
@@ -6,11 +6,11 @@ use coffer_mysql::{quote, quote_identifier};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::{Duration, Instant};
 
-/// The leader aborts a load whose backend died within 75 s.
+/// Timeout for an open load to end. The leader aborts a load within 75 s of its backend's death.
 const LOAD_END_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(100);
 
-/// The backends that can take new replicas; `None` if the account may not list them.
+/// Number of backends that can accept new replicas; `None` if the account may not list them.
 pub(super) async fn live_backends(target: &Server) -> Result<Option<u32>> {
     let backends = match target.session().query("SHOW BACKENDS").await {
         Err(error) if error.kind() == ErrorKind::Denied => return Ok(None),
@@ -33,7 +33,7 @@ pub(super) async fn http_address(target: &Server) -> Result<String> {
     Ok(format!("{}://{host}:{port}", if target.login.ca.is_some() { "https" } else { "http" }))
 }
 
-/// Wait until no load with this label is open. Returns its rows if one is visible.
+/// Wait until no load with this label is open. Returns the row count if one became visible.
 pub(super) async fn loaded_rows(session: &mut Session, database: &str, label: &str) -> Result<Option<u64>> {
     let show = format!("SHOW TRANSACTION FROM {} WHERE label = {}", quote_identifier(database), quote(label));
     let begun = Instant::now();

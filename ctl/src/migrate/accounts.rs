@@ -5,7 +5,7 @@ use super::side::Cluster;
 use crate::screen;
 use coffer_stdx::Result;
 
-/// Returns a sentence for each account that was not copied.
+/// Copies the accounts, and returns a message for each one that was not copied.
 pub(super) async fn copy(
     source: &mut Cluster,
     target: &mut Cluster,

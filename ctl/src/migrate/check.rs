@@ -1,4 +1,4 @@
-//! The comparison after a migration: versions first, then rows and checksums of what did not go on.
+//! Compares source and target after a migration: versions first, then rows and checksums of unchanged partitions.
 
 use super::compare::{self, Columns, Compared, Outcome, by_versions, differences};
 use super::plan::Partitions;
@@ -9,7 +9,7 @@ use crate::screen;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 
-/// Loads that come while a table is read make another look necessary; after so many, partition by partition.
+/// Attempts to compare a whole table, which a concurrent load invalidates, before comparing by partition.
 const WHOLE_TABLE_TRIES: usize = 2;
 
 /// Compare every table and view.
@@ -33,7 +33,7 @@ pub(super) async fn all(source: &mut Cluster, target: &mut Cluster, state: &Stat
     Ok(compared)
 }
 
-/// What a view is made with; `None` when it is gone.
+/// A view's definition; `None` if the view was dropped.
 async fn definition(at: &mut Cluster, database: &str, view: &str) -> Result<Option<String>> {
     match at.definition(database, view).await {
         Ok(definition) => Ok(Some(definition)),
@@ -42,7 +42,7 @@ async fn definition(at: &mut Cluster, database: &str, view: &str) -> Result<Opti
     }
 }
 
-/// A table at both clusters.
+/// Compares one table between the two clusters.
 struct Both<'a> {
     source: &'a mut Cluster,
     target: &'a mut Cluster,
@@ -57,7 +57,7 @@ impl Both<'_> {
         if target.is_empty() {
             return Ok(by_versions(self.table, self.snapshot, &self.of_source().await?, &Partitions::new()));
         }
-        // Only a table that is gone may go without columns; any other would be equal by its count alone.
+        // Ignore an error only if the table was dropped. Otherwise just the row counts would be compared.
         let source = match self.of_source().await?.is_empty() {
             true => unless_gone(self.source.columns(self.database, self.table).await)?,
             false => self.source.columns(self.database, self.table).await?,
@@ -75,7 +75,7 @@ impl Both<'_> {
                 break;
             }
             let (outcome, rows) = self.contents(None, columns).await?;
-            // A load that came meanwhile shows in the versions; then nothing is known yet.
+            // A concurrent load changes the versions and invalidates the comparison.
             if self.versions().await?.iter().all(|now| now.outcome == Outcome::Equal) {
                 self.give(&mut found, &outcome, rows).await?;
                 return Ok(found);
@@ -84,7 +84,7 @@ impl Both<'_> {
         self.by_partition(columns).await
     }
 
-    /// One partition after the other; those that went on keep what their versions tell.
+    /// Compare partition by partition. Partitions that have changed keep the outcome derived from their versions.
     async fn by_partition(&mut self, columns: &[String]) -> Result<Vec<Compared>> {
         let mut found = self.versions().await?;
         for one in &mut found {
@@ -123,7 +123,7 @@ impl Both<'_> {
         partition.map_or_else(|| table.clone(), |partition| format!("{table} PARTITION (`{partition}`)"))
     }
 
-    /// Read both sides at the same time; the rows are those at the target.
+    /// Compare both sides concurrently. Returns the outcome and the target's row count.
     async fn contents(&mut self, partition: Option<&str>, columns: &[String]) -> Result<(Outcome, u64)> {
         let of = self.name(partition);
         let (source, target) =
@@ -141,7 +141,7 @@ impl Both<'_> {
         counted.first().and_then(|(_, rows)| rows.parse().ok()).ok_or_else(|| Error::bug("a count that is no number"))
     }
 
-    /// The outcome of a whole table is that of each of its partitions; rows are counted where there is more than one.
+    /// Apply a table's outcome to each of its partitions, and count their rows if there are several.
     async fn give(&mut self, found: &mut [Compared], outcome: &Outcome, rows: u64) -> Result<()> {
         let single = found.len() == 1;
         for one in found {

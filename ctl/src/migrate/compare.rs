@@ -1,70 +1,68 @@
-//! Partition by partition: is the target what the snapshot was, and what came to the source after it? Pure.
+//! Determines for each partition whether the target matches the snapshot, and how the source has changed since. Pure.
 //!
-//! Id and version of a partition stand for its content. Where both sides still are at the snapshot's they are compared by
-//! rows and checksums; where the source went on, it is listed, and only the target's rows are held against the snapshot's.
+//! A partition's id and version identify its content. If both sides are still at the snapshot's version, their rows and
+//! checksums are compared. If the source has changed, the change is listed and only the target's row count is checked
+//! against the snapshot's.
 
 use super::plan::{Partition, Partitions};
 use super::snapshot::{Mark, Marks};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Stands for the partition of a view, which has none.
+/// Placeholder partition name in the result for a view.
 const VIEW: &str = "(view)";
-/// Stands for the partition where a table's columns are meant.
+/// Placeholder partition name in the result for a table's columns.
 pub(super) const COLUMNS: &str = "(columns)";
-/// The version of a partition that never took a load.
+/// The version of a partition that was never loaded.
 const FIRST_VERSION: u64 = 1;
 
-/// Types by the names of their columns.
+/// Column types by column name.
 pub(super) type Columns = BTreeMap<String, String>;
 
-/// What became of a partition.
+/// The result of comparing a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub(super) enum Outcome {
     /// Rows and checksums are the same.
     Equal,
-    /// They are not, although nothing was loaded.
+    /// Rows or checksums differ, although nothing was loaded.
     Different {
-        /// What differs: `rows`, or columns.
+        /// `rows`, or the names of the columns that differ.
         what: Vec<String>,
     },
-    /// The source took loads after the snapshot.
+    /// The source accepted loads after the snapshot.
     LoadedAfter,
     /// The source has committed a load that is not visible yet, and so in no snapshot.
     Unpublished,
-    /// The source was emptied or replaced after the snapshot.
+    /// The source partition was truncated or replaced after the snapshot.
     ReplacedAfter,
-    /// The source got it after the snapshot.
+    /// The partition was added to the source after the snapshot.
     AddedAfter,
-    /// The source does not have it any more.
+    /// The partition was dropped from the source.
     Dropped,
-    /// The source's table got, lost or changed columns after the snapshot.
-    AlteredAfter {
-        /// Which.
-        what: Vec<String>,
-    },
-    /// Somebody changed the target.
+    /// Columns of the source table were added, dropped or changed after the snapshot.
+    AlteredAfter { what: Vec<String> },
+    /// The target was modified after the restore.
     TargetChanged {
-        /// What became of the source, when it went on too.
+        /// The change at the source, if it changed too.
         source: Option<Box<Outcome>>,
     },
-    /// The target lacks it.
+    /// The partition is missing from the target.
     Missing,
 }
 
 impl Outcome {
-    /// Whether the target lacks something that it should have.
+    /// Whether the target is missing data or differs from the source.
     pub(super) fn is_wrong(&self) -> bool {
         matches!(self, Outcome::Different { .. } | Outcome::Missing)
     }
 
-    /// Whether the source went on, so that something is left to be done at the target.
+    /// Whether the source changed after the snapshot, so that the target needs to catch up.
     pub(super) fn is_later(&self) -> bool {
         !matches!(self, Outcome::Equal | Outcome::TargetChanged { source: None }) && !self.is_wrong()
     }
 
-    /// A word for people.
+    /// The outcome as text for the report.
     pub(super) fn word(&self) -> String {
         match self {
             Outcome::Equal => "equal".to_owned(),
@@ -82,28 +80,25 @@ impl Outcome {
     }
 }
 
-/// A partition in the report.
+/// One partition's entry in the report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Compared {
-    /// The table.
     pub(super) table: String,
-    /// The partition.
     pub(super) partition: String,
-    /// Its version in the snapshot.
+    /// The partition's version in the snapshot.
     pub(super) snapshot_version: Option<u64>,
-    /// Its version at the source now.
+    /// The partition's current version at the source.
     pub(super) source_version: Option<u64>,
-    /// Rows in the snapshot's files, where it tells.
+    /// Row count of the snapshot's files, if the snapshot lists it.
     pub(super) snapshot_rows: Option<u64>,
-    /// Rows at the target, where they were counted.
+    /// Row count at the target, if it was counted.
     pub(super) rows: Option<u64>,
-    /// What became of it.
     #[serde(flatten)]
     pub(super) outcome: Outcome,
 }
 
 impl Compared {
-    /// Without versions and rows.
+    /// An entry without versions or row counts.
     fn new(table: &str, partition: &str, outcome: Outcome) -> Compared {
         let (table, partition) = (table.to_owned(), partition.to_owned());
         Compared {
@@ -117,7 +112,7 @@ impl Compared {
         }
     }
 
-    /// Whether the target has it as it was restored, while the source has nothing to compare it with any more.
+    /// Whether the target partition is unmodified, but only its row count could be checked because the source changed.
     pub(super) fn is_only_counted(&self) -> bool {
         self.rows.is_some()
             && matches!(
@@ -126,7 +121,7 @@ impl Compared {
             )
     }
 
-    /// More rows than the snapshot's files hold cannot be. Fewer can, by DELETE and by keys that merge.
+    /// Flag a target with more rows than the snapshot's files. Fewer is valid, because of DELETE and merged keys.
     pub(super) fn hold_against_snapshot(&mut self) {
         if self.is_only_counted() && self.snapshot_rows.is_some() && self.rows > self.snapshot_rows {
             self.outcome = Outcome::Different { what: vec!["more rows than the snapshot".to_owned()] };
@@ -134,9 +129,9 @@ impl Compared {
     }
 }
 
-/// Every partition of a table with what ids and versions alone tell: `Equal` stands for "to be compared".
+/// Classify a table's partitions by ids and versions only. `Equal` here means that the rows still need comparing.
 pub(super) fn by_versions(table: &str, snapshot: &Marks, source: &Partitions, target: &Partitions) -> Vec<Compared> {
-    // Empty ones may come to the target by themselves, as dynamic partitions.
+    // Ignore empty partitions that exist only at the target; dynamic partitioning may have created them.
     let loaded = |name: &String| target.get(name).is_some_and(|there| there.version > FIRST_VERSION);
     let names: BTreeSet<&String> =
         snapshot.keys().chain(source.keys()).chain(target.keys().filter(|name| loaded(name))).collect();
@@ -160,7 +155,7 @@ pub(super) fn by_versions(table: &str, snapshot: &Marks, source: &Partitions, ta
     names.into_iter().map(one).collect()
 }
 
-/// What happened to a partition of the source after the snapshot.
+/// How a source partition changed after the snapshot, if it did.
 fn went_on(mark: &Mark, now: Option<&Partition>) -> Option<Outcome> {
     let Some(now) = now else { return Some(Outcome::Dropped) };
     if now.version < mark.version || mark.source_id.is_some_and(|id| id != now.id) {
@@ -177,12 +172,12 @@ fn of_both(source: Option<Outcome>, target_changed: bool) -> Outcome {
     }
 }
 
-/// The columns that can be compared: both sides have them, with one type.
+/// The columns that can be compared: those on both sides with the same type.
 pub(super) fn shared(source: &Columns, target: &Columns) -> Vec<String> {
     source.keys().filter(|name| source.get(*name) == target.get(*name)).cloned().collect()
 }
 
-/// Who changed a table's columns, when both sides have the table and they are not the same.
+/// Report which side changed a table's columns, if the table exists on both sides and its columns differ.
 pub(super) fn columns(table: &str, before: Option<&Columns>, source: &Columns, target: &Columns) -> Option<Compared> {
     if source == target || source.is_empty() || target.is_empty() {
         return None;
@@ -197,7 +192,7 @@ pub(super) fn columns(table: &str, before: Option<&Columns>, source: &Columns, t
     Some(Compared::new(table, COLUMNS, outcome))
 }
 
-/// A view: its definition before the backup, and those at both sides now, where there is one.
+/// Compare a view, given its definition before the backup and its current definition, if any, on each side.
 pub(super) fn view(name: &str, before: &str, source: Option<&str>, target: Option<&str>) -> Compared {
     let outcome = match (source, target) {
         (_, None) => Outcome::Missing,
@@ -209,7 +204,7 @@ pub(super) fn view(name: &str, before: &str, source: Option<&str>, target: Optio
     Compared::new(name, VIEW, outcome)
 }
 
-/// A table that the source got after the plan, or a view, which has no partitions.
+/// Entries for a table or view that was created at the source after planning. A view has no partitions.
 pub(super) fn made_later(table: &str, source: &Partitions) -> Vec<Compared> {
     if source.is_empty() {
         return vec![Compared::new(table, VIEW, Outcome::AddedAfter)];
@@ -217,10 +212,10 @@ pub(super) fn made_later(table: &str, source: &Partitions) -> Vec<Compared> {
     by_versions(table, &BTreeMap::new(), source, &Partitions::new())
 }
 
-/// Names and values of a comparison: `rows` first, then the checksum of each column.
+/// Name and value pairs to compare: `rows` first, then the checksum of each column.
 pub(super) type Fingerprint = Vec<(String, String)>;
 
-/// What is not the same in two fingerprints.
+/// The names whose values differ between two fingerprints.
 pub(super) fn differences(source: &Fingerprint, target: &Fingerprint) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     for (name, value) in source {
@@ -270,7 +265,7 @@ mod tests {
         let different = Outcome::Different { what: vec!["definition".to_owned()] };
         for (source, target, outcome) in [
             (Some("a"), Some("a"), Outcome::Equal),
-            // Replaced before the backup took it.
+            // The view was replaced between the plan and the backup.
             (Some("b"), Some("b"), Outcome::Equal),
             (Some("b"), Some("a"), Outcome::ReplacedAfter),
             (Some("a"), Some("b"), different),
@@ -301,7 +296,7 @@ mod tests {
         assert_eq!(differences(&print("1", "2"), &print("1", "2")[..1].to_vec()), ["c"]);
     }
 
-    /// A partition of `MARK` with these ids and versions now.
+    /// Compare the partition of `MARK`, given its current (id, version) on each side.
     fn now(source: (u64, u64), target: (u64, u64)) -> Compared {
         let side = |(id, version)| {
             [("p".to_owned(), Partition { id, version, unpublished: false, rows: 0, bytes: 0, replicas: 1 })].into()

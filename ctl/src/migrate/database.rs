@@ -1,4 +1,4 @@
-//! The properties of a database: reading them, writing them, and which of them travel. Pure.
+//! Parses and formats database properties, and decides which of them a migration copies. Pure.
 
 use coffer_ddl::properties::quoted;
 use coffer_stdx::{Error, Result};
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 pub(super) type Properties = BTreeMap<String, String>;
 
-// These follow `fe/meta/src/catalog/database.rs`.
+// These keys must match `fe/meta/src/catalog/database.rs`.
 pub(super) const READ_ONLY: &str = "read_only";
 pub(super) const STANDBY: &str = "standby";
 pub(super) const STANDBY_OWNER: &str = "standby_owner";
@@ -14,7 +14,7 @@ pub(super) const STANDBY_SNAPSHOT: &str = "standby_snapshot";
 pub(super) const STANDBY_TIMESTAMP: &str = "standby_timestamp";
 const MIGRATION_PREFIX: &str = "cofferctl.";
 
-/// Whether a property belongs to the database itself, and not to the role of one copy of it.
+/// Whether a property is copied to the target. Read-only, standby and migration state is specific to one cluster.
 pub(super) fn is_portable(key: &str) -> bool {
     let roles = [READ_ONLY, STANDBY, STANDBY_OWNER, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP];
     !roles.iter().any(|role| role.eq_ignore_ascii_case(key)) && !key.starts_with(MIGRATION_PREFIX)
@@ -33,7 +33,7 @@ pub(super) fn of(pairs: &[(&str, &str)]) -> Properties {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-/// What to set on the target so that its portable properties equal the source's. An empty value removes one.
+/// The properties to set on the target so that its portable ones equal the source's. An empty value removes one.
 pub(super) fn changes(source: &Properties, target: &Properties) -> Properties {
     let keys =
         source.keys().chain(target.keys()).filter(|key| is_portable(key) && source.get(*key) != target.get(*key));

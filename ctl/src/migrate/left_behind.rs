@@ -1,4 +1,4 @@
-//! Lists what a database has or uses on the source and a migration does not carry.
+//! Lists the objects that a database has or uses on the source and that a migration does not copy.
 
 use super::database;
 use super::plan::Request;
@@ -7,17 +7,17 @@ use crate::sql::Row;
 use coffer_stdx::Result;
 use std::collections::HashSet;
 
-/// Names in one entry of the list.
+/// Maximum number of names in one entry of the list.
 const MAX_NAMES: usize = 50;
 
-/// What this migration carries beyond tables, views and database properties.
+/// What this migration copies besides tables, views and database properties.
 pub(super) struct Carried {
-    /// With `--accounts`: those that could not be copied.
+    /// With `--accounts`: the accounts that could not be copied.
     pub(super) accounts: Option<Vec<String>>,
     pub(super) labels: bool,
 }
 
-/// One sentence per kind. A cluster that does not answer becomes an entry, so that it cannot fail a finished migration.
+/// One sentence per kind of object. A failed query becomes an entry, so that it cannot fail a finished migration.
 pub(super) async fn list(
     source: &mut Cluster,
     target: &mut Cluster,

@@ -1,6 +1,6 @@
-//! `cofferctl migrate`: a database moves to another cluster through a repository.
+//! `cofferctl migrate`: moves a database to another cluster through a repository.
 //!
-//! `once` copies it a single time. `live` keeps a standby of a database that is taking writes, and switches over to it.
+//! `once` makes a single copy. `live` keeps a standby of a database that is accepting writes, and switches over to it.
 
 mod accounts;
 mod check;
@@ -26,7 +26,6 @@ use side::Cluster;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Run the mode that the options select.
 pub(crate) async fn run(args: &MigrateArgs) -> Result<ExitCode> {
     let from = args.from.as_ref().map(|from| login(from, &args.from_password, args.from_ca.as_deref())).transpose()?;
     let to = login(&args.to, &args.to_password, args.to_ca.as_deref())?;
@@ -48,7 +47,7 @@ pub(crate) async fn run(args: &MigrateArgs) -> Result<ExitCode> {
     once::run(args, request, source, target, &dir).await
 }
 
-/// Names are written into statements between quotes.
+/// Reject names that are empty or would break the quoting in SQL statements.
 fn check_names(args: &MigrateArgs) -> Result<()> {
     let optional = args.repository.iter().chain(&args.to_repository).chain(&args.tables).chain(&args.label);
     match optional.chain([&args.database]).find(|name| name.is_empty() || name.contains(['`', '"', '\\'])) {

@@ -1,6 +1,7 @@
 //! A single copy of a database: BACKUP, RESTORE and a comparison.
 //!
-//! Each statement is noted in DIR/state.json before it is sent, so the same command resumes a run that died anywhere.
+//! Each step is recorded in DIR/state.json before its statement is sent, so rerunning the command resumes after any
+//! crash.
 
 use super::left_behind::{self, Carried};
 use super::plan::{self, Request};
@@ -17,12 +18,12 @@ use coffer_stdx::{Error, Result, fsx};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// The exit code of a migration that is done, while its source went on.
+/// Exit code of a migration that finished although its source changed after the snapshot.
 const SOURCE_WENT_ON: u8 = 3;
-/// Leaves room for a suffix in a label, which has at most 195 bytes.
+/// Maximum label prefix. Leaves room for a suffix within the label limit of 195 bytes.
 const MAX_LABEL_START_BYTES: usize = 185;
 
-/// Run it, or go on with it.
+/// Start or resume the migration.
 pub(super) async fn run(
     args: &MigrateArgs,
     request: Request,
@@ -75,7 +76,7 @@ pub(super) async fn run(
     })
 }
 
-/// A long non-ASCII database name is shortened, because a label has at most 195 bytes.
+/// The default snapshot label. A long non-ASCII database name is truncated to fit the limit of 195 bytes.
 fn default_label(database: &str) -> String {
     const MAX_DATABASE_BYTES: usize = 160;
     format!("migrate_{}_{}", &database[..database.floor_char_boundary(MAX_DATABASE_BYTES)], seconds_now())
@@ -88,7 +89,7 @@ struct Run {
 }
 
 impl Run {
-    /// Look at both sides and say what will happen, or why it cannot.
+    /// Inspect both clusters and build the plan, including any objections.
     async fn plan(&mut self, request: &Request, label: &str) -> Result<plan::Plan> {
         let database = &request.database;
         let mut from = self.source.look(database, &request.repository).await?;
@@ -104,7 +105,7 @@ impl Run {
         Ok(plan)
     }
 
-    /// A restore that was refused or failed may be tried otherwise, with the same backup.
+    /// Change the restore properties, so that a rejected or failed restore can be retried with the same backup.
     async fn change_properties(&mut self, state: &mut State, given: &[(String, String)]) -> Result<()> {
         let objections = properties::objections(given);
         if !objections.is_empty() {
@@ -123,14 +124,14 @@ impl Run {
         state.save(&self.path).context(|| "note how far the migration got".to_owned())
     }
 
-    /// From where the state is to the end of the restore.
+    /// Run the remaining steps, up to the end of the restore.
     async fn advance(&mut self, state: &mut State) -> Result<()> {
         if state.step == Step::BackingUp {
             self.back_up(state).await?;
             self.note(state, Step::BackedUp)?;
         }
         if state.step == Step::BackedUp {
-            // From here on tables at the target can be ours; before it they cannot.
+            // Check for conflicts now: from the next step on, tables at the target may come from this migration.
             self.nothing_in_the_way(state).await?;
             self.note(state, Step::Restoring)?;
         }
@@ -174,7 +175,7 @@ impl Run {
         Ok(())
     }
 
-    /// Tables that came to the target since the plan was made.
+    /// Fail if tables with the migrated names were created at the target after planning.
     async fn nothing_in_the_way(&mut self, state: &State) -> Result<()> {
         let there = self.there(state).await?;
         if there.is_empty() {
@@ -186,7 +187,7 @@ impl Run {
         )))
     }
 
-    /// Those of our tables that are at the target.
+    /// The migrated tables that exist at the target.
     async fn there(&mut self, state: &State) -> Result<Vec<String>> {
         let database = &state.request.database;
         self.target.query(&format!("CREATE DATABASE IF NOT EXISTS `{database}`")).await?;
@@ -214,7 +215,7 @@ impl Run {
         Ok(())
     }
 
-    /// Gives the target's database the properties that it lacks. Those that it has keep their values.
+    /// Copies the database properties that the target lacks. Existing ones keep their values.
     async fn add_properties(&mut self, name: &str) -> Result<()> {
         let (mut missing, target) = (self.source.properties(name).await?, self.target.properties(name).await?);
         missing.retain(|key, _| database::is_portable(key) && !target.contains_key(key));
@@ -235,7 +236,8 @@ impl Run {
         Ok(left_behind::list(source, target, request, carried).await)
     }
 
-    /// Note what the snapshot holds. The restore may have ended long ago, so the target's tables do not tell.
+    /// Record the snapshot's partitions. The target's tables may have changed since the restore, so they cannot be
+    /// relied on.
     async fn mark(&mut self, state: &mut State) -> Result<()> {
         let (database, timestamp) = (&state.request.database, state.timestamp.as_deref().unwrap_or_default());
         let details = self.target.details(&state.request.to_repository, &state.label, timestamp).await?;

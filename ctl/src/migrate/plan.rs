@@ -1,13 +1,13 @@
-//! Whether a migration can be, and what it will do, from what both clusters say. Pure.
+//! Plans a migration from the state of both clusters, and checks that it is possible. Pure.
 
 use super::properties;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Of the free space at the target a migration may fill this share, percent.
+/// Percentage of the target's free space that a migration may use.
 const SPACE_SHARE: u64 = 90;
 
-/// What was asked for. Kept in the state, so it has no passwords.
+/// The migration's options. They are saved in the state file, so they contain no passwords.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Request {
     /// `user@host:port` of the source.
@@ -18,9 +18,8 @@ pub(super) struct Request {
     pub(super) repository: String,
     /// Repository at the target.
     pub(super) to_repository: String,
-    /// The database.
     pub(super) database: String,
-    /// Tables as asked for; empty for all.
+    /// The requested tables; empty for all.
     pub(super) tables: Vec<String>,
     /// Properties of RESTORE.
     pub(super) restore_properties: Vec<(String, String)>,
@@ -29,70 +28,61 @@ pub(super) struct Request {
 /// A partition, as SHOW PARTITIONS prints it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Partition {
-    /// Its id in this cluster.
+    /// The partition id in this cluster.
     pub(super) id: u64,
-    /// Visible version.
     pub(super) version: u64,
-    /// Whether it has a committed load that is not visible yet.
+    /// Whether the partition has a committed load that is not visible yet.
     #[serde(default)]
     pub(super) unpublished: bool,
     /// Rows of one replica, as last reported.
     pub(super) rows: u64,
     /// Bytes of one replica, as last reported.
     pub(super) bytes: u64,
-    /// Replicas.
     pub(super) replicas: u64,
 }
 
-/// Partitions by name.
 pub(super) type Partitions = BTreeMap<String, Partition>;
 
 /// A repository, as SHOW REPOSITORIES prints it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Place {
-    /// Its location.
     pub(super) location: String,
-    /// Its name there.
+    /// The repository's name at that location.
     pub(super) remote_name: String,
-    /// Whether it is read only.
     pub(super) read_only: bool,
-    /// What is wrong with it.
     pub(super) error: String,
 }
 
-/// What one cluster says.
+/// The state of one cluster, as needed for planning.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Side {
-    /// Version of its frontends.
+    /// The frontends' software version.
     pub(super) version: String,
-    /// The cluster's id.
     pub(super) cluster_id: String,
-    /// The repository, when the cluster knows it.
+    /// The repository, if it is registered in the cluster.
     pub(super) place: Option<Place>,
     /// Tables and views of the database; `None` when there is no such database.
     pub(super) tables: Option<BTreeMap<String, Partitions>>,
-    /// What the views among them are made with.
+    /// View definitions by name.
     pub(super) views: BTreeMap<String, String>,
-    /// A backup or restore that runs in the database.
+    /// The backup or restore that is running in the database, if any.
     pub(super) busy: Option<String>,
-    /// Backends that live.
+    /// Number of live backends.
     pub(super) backends: u64,
-    /// Bytes that are free on them.
+    /// Free bytes on the live backends.
     pub(super) free_bytes: u64,
     /// Tables that the account may not read, with the error.
     pub(super) unreadable: Vec<String>,
-    /// Whether the label is taken in the repository; asked at the source only.
+    /// Whether the label already exists in the repository; checked only at the source.
     pub(super) label_taken: bool,
 }
 
-/// What will happen, or why not.
+/// What a migration will copy, and the reasons why it cannot run, if any.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Plan {
-    /// Tables and views that move.
     pub(super) tables: Vec<String>,
-    /// What the views among them are made with.
+    /// Definitions of the migrated views, by name.
     pub(super) views: BTreeMap<String, String>,
-    /// Partitions of the tables.
     pub(super) partitions: u64,
     /// Rows, as last reported.
     pub(super) rows: u64,
@@ -100,13 +90,13 @@ pub(super) struct Plan {
     pub(super) bytes: u64,
     /// Bytes of all replicas at the target.
     pub(super) target_bytes: u64,
-    /// What forbids it; nothing is done when there is any.
+    /// Reasons why the migration cannot run. It starts only if there are none.
     pub(super) objections: Vec<String>,
-    /// What is to be known.
+    /// Informational notes for the operator.
     pub(super) notes: Vec<String>,
 }
 
-/// Compare both sides with the request.
+/// Plan a single copy.
 pub(super) fn plan(request: &Request, from: &Side, to: &Side) -> Plan {
     let mut plan = assess(request, from, to);
     if from.tables.as_ref().is_some_and(BTreeMap::is_empty) {
@@ -115,8 +105,8 @@ pub(super) fn plan(request: &Request, from: &Side, to: &Side) -> Plan {
     plan
 }
 
-/// The same for a standby, which waits for running jobs and may start empty. One that `exists` replaces its tables and
-/// reuses their files.
+/// Plan a standby, which waits for running jobs and may start empty. If it already `exists`, its tables are replaced
+/// and their files reused.
 pub(super) fn for_standby(request: &Request, from: &Side, to: &Side, exists: bool) -> Plan {
     let (from, mut to) = (Side { busy: None, ..from.clone() }, Side { busy: None, ..to.clone() });
     let tables = to.tables.as_mut().map(std::mem::take).unwrap_or_default();
@@ -244,7 +234,7 @@ fn notes(plan: &mut Plan, from: &Side, to: &Side) {
     }
 }
 
-/// Bytes of `1.234 GB`, as SHOW prints them.
+/// Parse a size such as `1.234 GB`, as SHOW prints it, into bytes.
 pub(super) fn bytes_of(shown: &str) -> u64 {
     let (number, unit) = shown.trim().split_once(' ').unwrap_or((shown.trim(), ""));
     let power = ["B", "KB", "MB", "GB", "TB", "PB"].iter().position(|known| *known == unit).unwrap_or(0);
@@ -252,7 +242,6 @@ pub(super) fn bytes_of(shown: &str) -> u64 {
     (number * 1024_f64.powi(i32::try_from(power).unwrap_or(0))) as u64
 }
 
-/// Bytes for people.
 pub(super) fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }

@@ -1,8 +1,8 @@
-//! Where a migration stands, in a file, and what comes next.
+//! The state file of a migration, and the choice of the next action.
 //!
-//! A step is noted before its statement is sent, so that whatever dies between the two, the next run looks for the job
-//! before it sends the statement again: a label is taken by a complete backup only, and a restore that a cluster does not
-//! know did not begin. The file is replaced as a whole.
+//! Each step is recorded before its statement is sent. After a crash in between, the next run looks for the job before
+//! it resends the statement: only a complete backup occupies a label, and a restore unknown to the cluster never
+//! started. The file is replaced atomically.
 
 use super::compare::Columns;
 use super::plan::{Partitions, Plan, Request};
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Version of the file's shape.
+/// Format version of the state file.
 const FORMAT: u32 = 2;
 
 /// How far a migration got.
@@ -30,22 +30,22 @@ pub(super) enum Step {
     Restored,
 }
 
-/// What a job moved.
+/// Statistics of a finished job.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Moved {
-    /// Bytes.
+    /// Total bytes of the job.
     pub(super) bytes: u64,
-    /// Rows; backups only.
+    /// Row count; backups only.
     pub(super) rows: u64,
-    /// Whole seconds from its creation to its end, by the clock of its cluster.
+    /// Duration of the job in whole seconds, by its cluster's clock.
     pub(super) seconds: f64,
-    /// What it did otherwise than one might think, in its own words; mostly empty.
+    /// The job's warnings; usually empty.
     #[serde(default)]
     pub(super) warnings: String,
 }
 
 impl Moved {
-    /// From the row of a job that has finished, however long ago.
+    /// Read the statistics from the SHOW row of a finished job.
     pub(super) fn of(row: &Row) -> Moved {
         let number = |column: &str| row.get(column).parse::<u64>().unwrap_or(0);
         let time = |column: &str| row.get(column).parse::<jiff::civil::DateTime>().ok();
@@ -59,46 +59,38 @@ impl Moved {
 /// A table at the source just before BACKUP was sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Before {
-    /// Its columns.
     pub(super) columns: Columns,
-    /// Its partitions.
     pub(super) partitions: Partitions,
 }
 
-/// The file.
+/// The contents of the state file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct State {
     format: u32,
-    /// What was asked for.
     pub(super) request: Request,
-    /// Label of the backup.
     pub(super) label: String,
-    /// The tables and views that move.
     pub(super) tables: Vec<String>,
-    /// What the views among them were made with before the backup.
+    /// View definitions before the backup, by name.
     #[serde(default)]
     pub(super) views: BTreeMap<String, String>,
-    /// How far it got.
     pub(super) step: Step,
-    /// Timestamp of the snapshot.
     #[serde(default)]
     pub(super) timestamp: Option<String>,
-    /// The backup.
+    /// Statistics of the backup, once it has finished.
     #[serde(default)]
     pub(super) backup: Option<Moved>,
-    /// The restore.
+    /// Statistics of the restore, once it has finished.
     #[serde(default)]
     pub(super) restore: Option<Moved>,
     /// The tables before the backup.
     #[serde(default)]
     pub(super) before: BTreeMap<String, Before>,
-    /// The snapshot by table; noted after the restore.
+    /// The snapshot's partitions by table; recorded after the restore.
     #[serde(default)]
     pub(super) snapshot: BTreeMap<String, Marks>,
 }
 
 impl State {
-    /// A migration that begins.
     pub(super) fn new(request: Request, label: String, plan: &Plan) -> State {
         State {
             format: FORMAT,
@@ -115,7 +107,7 @@ impl State {
         }
     }
 
-    /// What an earlier run left, when there is anything.
+    /// Load the state of an earlier run, if there is one.
     pub(super) fn load(path: &Path) -> Result<Option<State>> {
         let text = match std::fs::read_to_string(path) {
             Ok(text) => text,
@@ -127,16 +119,16 @@ impl State {
         if state.format > FORMAT {
             return Err(Error::not_supported(format!("{} was written by a newer cofferctl", path.display())));
         }
-        // The first shape lacks `snapshot`, which is then asked for.
+        // Format 1 lacks `snapshot`, which is then fetched from the cluster.
         Ok(Some(State { format: FORMAT, ..state }))
     }
 
-    /// The tables that move, without the views.
+    /// The tables to migrate, excluding views.
     pub(super) fn stored(&self) -> Vec<String> {
         self.tables.iter().filter(|name| !self.views.contains_key(*name)).cloned().collect()
     }
 
-    /// Take other properties, unless the target has accepted a restore with the old ones.
+    /// Change the restore properties. Fails if the target has already accepted a restore with the old ones.
     pub(super) fn restore_with(&mut self, properties: &[(String, String)], seen: Seen) -> Result<()> {
         if self.step == Step::Restored || matches!(seen, Seen::Running | Seen::Finished) {
             let old = self.request.restore_properties.iter().map(|(key, value)| format!("{key}={value}"));
@@ -150,7 +142,7 @@ impl State {
         Ok(())
     }
 
-    /// Whether it is the same migration, whatever the properties of its restore.
+    /// Fail unless the request is for the same migration, ignoring the restore properties.
     pub(super) fn must_be(&self, request: &Request, label: Option<&str>, path: &Path) -> Result<()> {
         let request = Request { restore_properties: self.request.restore_properties.clone(), ..request.clone() };
         if self.request == request && label.is_none_or(|label| label == self.label) {
@@ -167,40 +159,38 @@ impl State {
         )))
     }
 
-    /// Write it.
+    /// Write the state file durably.
     pub(super) fn save(&self, path: &Path) -> Result<()> {
         let text = serde_json::to_string_pretty(self).map_err(|error| Error::bug(format!("state: {error}")))?;
         fsx::write_durably(path, text.as_bytes())
     }
 }
 
-/// What a cluster says of a job.
+/// A job's state, as reported by its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Seen {
-    /// It knows none under the label.
+    /// The cluster has no job with this label.
     Nothing,
-    /// It runs.
     Running,
-    /// It finished.
     Finished,
-    /// It was cancelled or failed.
+    /// The job was cancelled or failed.
     Cancelled,
 }
 
-/// What to do about a job.
+/// The next action for a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
     /// Send the statement.
     Send,
     /// Wait for the job.
     Follow,
-    /// It is done.
+    /// The job is done; continue with the next step.
     GoOn,
-    /// Tables are at the target that no restore of this migration put there.
+    /// The target has tables that this migration did not restore.
     Refuse,
 }
 
-/// BACKUP: a snapshot under the label counts even when the job's record is gone.
+/// The next action for BACKUP. A snapshot with the label counts as success even if the job's record is gone.
 pub(super) fn next_of_backup(seen: Seen, snapshot: bool) -> Next {
     match seen {
         Seen::Running => Next::Follow,
@@ -210,7 +200,7 @@ pub(super) fn next_of_backup(seen: Seen, snapshot: bool) -> Next {
     }
 }
 
-/// RESTORE: it must not replace tables that it did not make.
+/// The next action for RESTORE, which must not replace tables that it did not create.
 pub(super) fn next_of_restore(seen: Seen, tables_there: bool) -> Next {
     match seen {
         Seen::Running => Next::Follow,

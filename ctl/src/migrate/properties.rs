@@ -1,6 +1,6 @@
-//! What RESTORE would say to `--restore-property`, known before the backup. Pure.
+//! Validates `--restore-property` before the backup starts. Pure.
 //!
-//! It follows `fe/backup/src/submit/restore/properties.rs`, which has the last word.
+//! It mirrors `fe/backup/src/submit/restore/properties.rs`, which is authoritative.
 
 /// Keys and values, as given.
 type Properties = [(String, String)];
@@ -36,7 +36,8 @@ fn allocation(value: &str) -> Option<u64> {
     value.split_once(':').filter(|(tag, _)| tag.trim() == "tag.location.default").and_then(|(_, count)| number(count))
 }
 
-/// The replicas that RESTORE insists on for a partition that had so many; `None` when it takes what there is.
+/// The replica count that RESTORE requires for a partition backed up with `backed_up` replicas; `None` if it adapts to
+/// the available backends.
 pub(super) fn replicas(properties: &Properties, backed_up: u64) -> Option<u64> {
     if is_on(properties, "reserve_replica") {
         return Some(backed_up);
@@ -44,7 +45,7 @@ pub(super) fn replicas(properties: &Properties, backed_up: u64) -> Option<u64> {
     get(properties, NUMBER).and_then(number).or_else(|| get(properties, ALLOCATION).and_then(allocation))
 }
 
-/// What is wrong with them at any target.
+/// Errors in the properties that do not depend on the target.
 pub(super) fn objections(properties: &Properties) -> Vec<String> {
     let said = |(key, value): &(String, String)| Some(format!("--restore-property {key}: {}", fault(key, value)?));
     let mut found: Vec<String> = properties.iter().filter_map(said).collect();

@@ -1,4 +1,4 @@
-//! What is printed: the plan before, the report after.
+//! Formats a migration's plan and its final report.
 
 use super::compare::{COLUMNS, Compared, Outcome};
 use super::left_behind;
@@ -10,25 +10,25 @@ use coffer_stdx::{Error, Result, fsx};
 use serde::Serialize;
 use std::path::Path;
 
-/// What helps when the source went on.
+/// Advice to print when the source changed after the snapshot.
 const CATCH_UP: &str = "\
 Do the same at the target. Or move those tables anew: stop their loads, drop or rename them at the target, and migrate
 with --tables, a new --dir and, if you gave one, a new --label. The same command again only compares.
 To move a database that is taking writes, use --cutover.";
 
-/// What all partitions together say.
+/// The overall result across all partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Verdict {
-    /// Everything was compared, and is the same.
+    /// All partitions were compared and are equal.
     Equal,
-    /// What could be compared is the same.
+    /// The compared partitions are equal, but the source has changed since the snapshot.
     EqualButSourceWentOn,
     /// No row could be compared with the source.
     NotCompared,
-    /// The target is not what was restored any more.
+    /// The target was modified after the restore.
     TargetChanged,
-    /// Something differs or is missing.
+    /// A partition differs or is missing.
     Different,
 }
 
@@ -59,33 +59,27 @@ impl Verdict {
     }
 }
 
-/// The end of a migration.
+/// The final report of a migration.
 #[derive(Debug, Serialize)]
 pub(super) struct Report<'a> {
-    /// How it ended.
     pub(super) result: Verdict,
-    /// What was asked for.
     pub(super) request: &'a Request,
-    /// Label and timestamp of the snapshot.
     pub(super) label: &'a str,
-    /// Its timestamp.
     pub(super) timestamp: &'a str,
-    /// The backup.
     pub(super) backup: &'a Moved,
-    /// The restore.
     pub(super) restore: &'a Moved,
-    /// Every partition.
+    /// The result for every partition.
     pub(super) partitions: &'a [Compared],
-    /// What has to be loaded again, or looked at.
+    /// Partitions that changed at the source after the snapshot and must be reloaded or checked.
     pub(super) later: Vec<&'a Compared>,
-    /// Rows at the target that were counted.
+    /// Total rows counted at the target.
     pub(super) rows: u64,
-    /// What the migration does not carry.
+    /// Objects that the migration does not copy.
     pub(super) left_behind: Vec<String>,
 }
 
 impl<'a> Report<'a> {
-    /// From the state and the comparison.
+    /// Build the report from the state and the comparison. `none` stands in for missing job statistics.
     pub(super) fn new(state: &'a State, none: &'a Moved, partitions: &'a [Compared]) -> Report<'a> {
         let later: Vec<&Compared> = partitions.iter().filter(|one| one.outcome.is_later()).collect();
         Report {
@@ -102,7 +96,6 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// For people.
     pub(super) fn text(&self) -> String {
         let mut lines = vec![
             format!("Migration of {} from {} to {}", self.request.database, self.request.from, self.request.to),
@@ -131,7 +124,7 @@ impl<'a> Report<'a> {
             lines.push("At the source after the snapshot, and not moved:".to_owned());
             lines.extend(self.later.iter().map(|one| {
                 let (from, to) = (version(one.snapshot_version), version(one.source_version));
-                // Versions of a partition that was emptied are counted anew.
+                // TRUNCATE restarts a partition's versions, so they are not comparable.
                 let versions = if from == to || one.outcome == Outcome::ReplacedAfter {
                     String::new()
                 } else {
@@ -159,7 +152,7 @@ impl<'a> Report<'a> {
         lines.join("\n")
     }
 
-    /// What is known of partitions that the source has no more as they were.
+    /// Summarize the partitions that could only be counted, because they changed at the source.
     fn only_counted(&self) -> Option<String> {
         let counted = || self.partitions.iter().filter(|one| one.is_only_counted());
         let (all, same) = (counted().count(), counted().filter(|one| one.rows == one.snapshot_rows).count());
@@ -202,7 +195,7 @@ fn json(report: &impl Serialize) -> Result<String> {
     serde_json::to_string_pretty(report).map_err(|error| Error::bug(format!("report: {error}")))
 }
 
-/// What a single copy will do, before it does anything.
+/// The plan of a single copy, as text.
 pub(super) fn plan(plan: &Plan, request: &Request, label: &str) -> String {
     let steps = [
         format!("at {}: BACKUP SNAPSHOT {}.{label} TO {}", request.from, request.database, request.repository),
@@ -230,7 +223,7 @@ pub(super) fn plan_with(plan: &Plan, request: &Request, steps: &[String]) -> Str
     lines.join("\n")
 }
 
-/// The same for programs.
+/// The plan of a single copy, as JSON.
 pub(super) fn plan_json(plan: &Plan, request: &Request, label: &str) -> serde_json::Value {
     let result = if plan.objections.is_empty() { "possible" } else { "refused" };
     serde_json::json!({ "result": result, "request": request, "label": label, "plan": plan })

@@ -1,4 +1,4 @@
-//! One of the two clusters: its session, and what it says when it is asked.
+//! A session with the source or target cluster, and the queries that a migration sends to it.
 
 use super::compare::{Columns, Fingerprint};
 use super::database::{self, Properties};
@@ -8,25 +8,22 @@ use crate::sql::{Login, Row, Session};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::BTreeMap;
 
-/// The MySQL error number for a database that does not exist.
 const UNKNOWN_DATABASE: u16 = 1049;
 
-/// A cluster we talk to.
 #[derive(Debug)]
 pub(super) struct Cluster {
     /// `source` or `target`.
     pub(super) role: &'static str,
-    /// The session.
     pub(super) session: Session,
 }
 
 impl Cluster {
-    /// Connects with the first statement.
+    /// Create the session, which connects on its first statement.
     pub(super) fn new(role: &'static str, login: Login) -> Cluster {
         Cluster { role, session: Session::new(login) }
     }
 
-    /// Run a statement; an error says at which cluster.
+    /// Run a statement. Errors are prefixed with the cluster's role.
     pub(super) async fn query(&mut self, statement: &str) -> Result<Vec<Row>> {
         let role = self.role;
         self.session.query(statement).await.map_err(|error| {
@@ -59,7 +56,7 @@ impl Cluster {
         self.query(&format!("DROP SNAPSHOT `{label}` ON `{repository}`")).await.map(drop)
     }
 
-    /// Everything that a plan needs to know.
+    /// Collect the cluster state that planning needs.
     pub(super) async fn look(&mut self, database: &str, repository: &str) -> Result<Side> {
         let frontends = self.query("SHOW FRONTENDS").await?;
         let first = |column: &str| frontends.first().map(|row| row.get(column).to_owned()).unwrap_or_default();
@@ -91,7 +88,7 @@ impl Cluster {
         })
     }
 
-    /// Tables with their partitions; views have none, and are noted with their definitions besides.
+    /// List the tables with their partitions. Views have no partitions; their definitions are added to `views`.
     pub(super) async fn tables(
         &mut self,
         database: &str,
@@ -112,13 +109,12 @@ impl Cluster {
         Ok(found)
     }
 
-    /// The statement that makes a view.
+    /// A view's CREATE VIEW statement.
     pub(super) async fn definition(&mut self, database: &str, view: &str) -> Result<String> {
         let rows = self.query(&format!("SHOW CREATE VIEW `{database}`.`{view}`")).await?;
         Ok(rows.first().map(|row| row.get("Create View").to_owned()).unwrap_or_default())
     }
 
-    /// The partitions of a table.
     pub(super) async fn partitions(&mut self, database: &str, table: &str) -> Result<Partitions> {
         let rows = self.query(&format!("SHOW PARTITIONS FROM `{database}`.`{table}`")).await?;
         let number = |row: &Row, column: &str| row.get(column).parse::<u64>().unwrap_or(0);
@@ -133,7 +129,7 @@ impl Cluster {
         Ok(rows.iter().map(|row| (row.get("PartitionName").to_owned(), one(row))).collect())
     }
 
-    /// A backup or restore that runs.
+    /// Describe the backup or restore that is running in the database, if any.
     pub(super) async fn busy(&mut self, database: &str) -> Result<Option<String>> {
         for (kind, name) in [("BACKUP", "SnapshotName"), ("RESTORE", "Label")] {
             let rows = self.query(&format!("SHOW {kind} FROM `{database}`")).await?;
@@ -145,7 +141,7 @@ impl Cluster {
         Ok(None)
     }
 
-    /// Errors of reading nothing from each table.
+    /// Probe each table with `LIMIT 0` and return the errors.
     pub(super) async fn unreadable(&mut self, database: &str, tables: &[String]) -> Vec<String> {
         let mut found = Vec::new();
         for table in tables {
@@ -156,7 +152,7 @@ impl Cluster {
         found
     }
 
-    /// The timestamp of the complete snapshot under a label, when there is one.
+    /// The timestamp of the complete snapshot with this label, if there is one.
     pub(super) async fn snapshot(&mut self, repository: &str, label: &str) -> Result<Option<String>> {
         let show = format!("SHOW SNAPSHOT ON `{repository}` WHERE SNAPSHOT = \"{label}\"");
         let rows = self.query(&show).await?;
@@ -164,14 +160,14 @@ impl Cluster {
         Ok(whole.and_then(|row| row.get("Timestamp").lines().last().map(str::to_owned)))
     }
 
-    /// What a snapshot holds, as JSON; empty when it is gone.
+    /// A snapshot's contents as JSON; empty if the snapshot no longer exists.
     pub(super) async fn details(&mut self, repository: &str, label: &str, timestamp: &str) -> Result<String> {
         let show =
             format!("SHOW SNAPSHOT ON `{repository}` WHERE SNAPSHOT = \"{label}\" AND TIMESTAMP = \"{timestamp}\"");
         Ok(self.query(&show).await?.first().map(|row| row.get("Details").to_owned()).unwrap_or_default())
     }
 
-    /// How the last job that a SHOW lists stands.
+    /// The state of the last job that a SHOW statement lists.
     pub(super) async fn seen(&mut self, show: &str) -> Result<Seen> {
         let state = self.query(show).await?.last().map(|row| row.get("State").to_owned());
         Ok(match state.as_deref() {
@@ -182,7 +178,6 @@ impl Cluster {
         })
     }
 
-    /// A table's columns.
     pub(super) async fn columns(&mut self, database: &str, table: &str) -> Result<Columns> {
         let rows = self.query(&format!("SHOW COLUMNS FROM `{database}`.`{table}`")).await?;
         Ok(rows.iter().map(|row| (row.get("Field").to_owned(), row.get("Type").to_owned())).collect())
@@ -199,7 +194,7 @@ impl Cluster {
     }
 }
 
-/// What was asked about a table; nothing when it was dropped.
+/// Map a non-transient error, taken to mean that the table was dropped, to an empty result.
 pub(super) fn unless_gone<T: Default>(answer: Result<T>) -> Result<T> {
     match answer {
         Err(error) if !error.kind().is_transient() => Ok(T::default()),
@@ -207,7 +202,7 @@ pub(super) fn unless_gone<T: Default>(answer: Result<T>) -> Result<T> {
     }
 }
 
-/// An account that may not do all of it is a reason to refuse, like the others that a plan finds.
+/// Report missing privileges as an invalid request, like the plan's other objections.
 pub(super) fn refusal(error: Error) -> Error {
     match error.kind() {
         ErrorKind::Denied => Error::invalid(error.message()),

@@ -1,27 +1,26 @@
-//! What the snapshot holds of each partition: the measure for both clusters, which may have gone on since. Pure.
+//! The snapshot's partitions: the reference for comparing both clusters, which may have changed since. Pure.
 
 use super::plan::{Partition, Partitions};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// A partition in the snapshot. TRUNCATE gives a new id and counts versions anew, so a version tells nothing without it.
+/// A partition in the snapshot. TRUNCATE assigns a new id and restarts the versions, so a version needs its id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Mark {
-    /// Its version.
     pub(super) version: u64,
-    /// Its id at the source.
     pub(super) source_id: Option<u64>,
-    /// Its id at the target, at the first look after the restore.
+    /// The partition id at the target, as first seen after the restore.
     pub(super) target_id: Option<u64>,
-    /// Rows in its files: those too that are deleted, or are merged with others of their key when they are read.
+    /// Rows in the partition's files, including deleted rows and rows that are merged by key when read.
     pub(super) rows: Option<u64>,
 }
 
-/// By partition.
+/// Marks by partition name.
 pub(super) type Marks = BTreeMap<String, Mark>;
 
-/// By table, from Details of SHOW SNAPSHOT; `None` when a frontend of an earlier build lists nothing of a large one.
+/// Parse the marks of each table from the Details of SHOW SNAPSHOT. `None` if the list is absent, as it is for large
+/// snapshots on older frontends.
 pub(super) fn listed(details: &str) -> Option<BTreeMap<String, Marks>> {
     let name = |of: &Value| of["name"].as_str().map(str::to_owned);
     let partition = |of: &Value| {
@@ -37,7 +36,7 @@ pub(super) fn listed(details: &str) -> Option<BTreeMap<String, Marks>> {
     details["directory"]["tables"].as_array()?.iter().map(table).collect()
 }
 
-/// Without that list: the target's versions, as far as they lie between the source's before the backup and now.
+/// Fallback without Details: use the target's versions, clamped between the source's before the backup and now.
 pub(super) fn inferred(before: &Partitions, source: &Partitions, target: &Partitions) -> Marks {
     let kept = |name: &String| before.get(name).zip(source.get(name)).filter(|(then, now)| then.id == now.id);
     let mark = |(name, seen): (&String, &Partition)| {

@@ -1,4 +1,4 @@
-//! `repository list`: one row per snapshot, from the infos and the recorded results of VERIFY jobs.
+//! `repository list`: one row per snapshot, from the info objects and the recorded results of VERIFY jobs.
 
 use super::outcome::{Outcome, Verdict, size};
 use crate::client::progress;
@@ -12,7 +12,7 @@ use serde_json::json;
 
 const HEADER: [&str; 9] = ["snapshot", "timestamp", "status", "database", "type", "size", "new", "held", "verified"];
 
-/// A snapshot as `list` and `show` describe it. What the info tells is `None` if there is no readable one.
+/// A snapshot as `list` and `show` describe it. Fields from the info object are `None` if it is unreadable.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Row {
     snapshot: String,
@@ -101,7 +101,7 @@ pub(super) async fn run(repository: &Repository) -> Result<Outcome> {
     let _bar = progress::of_unknown("reading snapshots").with_finish(ProgressFinish::AndClear);
     let (listed, strays) = repository.overview(None).await?;
     let mut rows: Vec<Row> = listed.iter().map(Row::new).chain(strays.iter().map(Row::of_stray)).collect();
-    // Timestamps have whole seconds.
+    // Timestamps have whole seconds, so break ties by the backup time.
     rows.sort_by(|a, b| (&a.timestamp, a.backup_time_ms).cmp(&(&b.timestamp, b.backup_time_ms)));
     let (name, encrypted) = (&repository.info().name, repository.is_encrypted());
     Ok(Outcome {

@@ -16,7 +16,6 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use outcome::{Outcome, Verdict};
 use std::process::ExitCode;
 
-/// Run the command and print its result or its error.
 pub(crate) async fn run(command: &RepositoryCommand) -> ExitCode {
     let at = match command {
         RepositoryCommand::List(at) => at,

@@ -38,7 +38,7 @@ pub(super) async fn repository(args: &LocationArgs) -> Result<Repository> {
     Ok(repository.listing_by_folder(args.location.starts_with("hdfs:")))
 }
 
-/// Takes the key out of the properties, which leaves those of the storage.
+/// Remove the encryption credential from the properties, leaving only the storage's.
 fn credential(properties: &mut BTreeMap<String, String>, fallback: Option<String>) -> Result<Credential> {
     match (properties.remove(PASSPHRASE), properties.remove(KEY_FILE)) {
         (Some(_), Some(_)) => Err(Error::invalid(format!("give either {PASSPHRASE} or {KEY_FILE}, not both"))),

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// How a command ended. The values are exit codes; 3 belongs to `migrate`.
+/// How a command ended. The values are exit codes; 3 is used by `migrate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     Done = 0,
@@ -24,7 +24,7 @@ impl From<Verdict> for ExitCode {
     }
 }
 
-/// A command's answer in both output formats.
+/// A command's result in both output formats.
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) text: String,
@@ -32,7 +32,7 @@ pub(super) struct Outcome {
     pub(super) verdict: Verdict,
 }
 
-/// Such as `1.50 MiB`.
+/// Format a size, such as `1.50 MiB`.
 pub(super) fn size(bytes: u64) -> String {
     indicatif::HumanBytes(bytes).to_string()
 }

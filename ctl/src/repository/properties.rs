@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
-/// Largest `--property-file`.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// `--property` overrides `--property-env`, which overrides `--property-file`.
@@ -47,7 +46,7 @@ fn parse_file(text: &str, path: &Path) -> Result<Vec<(String, String)>> {
     lines.map(|(number, line)| pair(line).ok_or_else(|| malformed(number))).collect()
 }
 
-/// The value is not trimmed: a passphrase may begin or end with a space.
+/// Parses `KEY=VALUE`. The value is not trimmed, because a passphrase may begin or end with a space.
 fn pair(text: &str) -> Option<(String, String)> {
     let (key, value) = text.split_once('=').filter(|(key, _)| !key.trim().is_empty())?;
     Some((key.trim().to_owned(), value.to_owned()))

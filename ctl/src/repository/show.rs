@@ -18,7 +18,7 @@ pub(super) async fn run(repository: &Repository, args: &ShowArgs) -> Result<Outc
     json["cluster_id"] = json!(info.cluster_id);
     json["format"] = json!(info.format);
     json["totals"] = json!(info.totals);
-    // The meta of a global snapshot holds password hashes and credentials, so it is not read.
+    // A global snapshot's metadata holds password hashes and credentials, so it is not read.
     let (tables, views) = if info.is_global() {
         text.push_str(
             "\n\nA global snapshot has no tables. RESTORE GLOBAL SNAPSHOT restores its accounts and definitions.",

@@ -4,7 +4,7 @@ use crate::cli::ShowArgs;
 use coffer_repo::{Listed, Repository, SnapshotInfo, SnapshotMeta, SnapshotStatus};
 use coffer_stdx::{Error, ErrorKind, Result};
 
-/// The committed snapshots with this label and timestamp; at least one. Their infos may be damaged.
+/// The committed snapshots with this label and timestamp; at least one. Their info objects may be damaged.
 pub(super) async fn matching(repository: &Repository, label: &str, timestamp: Option<&str>) -> Result<Vec<Listed>> {
     let (mut found, strays) = repository.overview(Some(label)).await?;
     found.retain(|Listed { entry, .. }| {
@@ -22,7 +22,7 @@ pub(super) async fn matching(repository: &Repository, label: &str, timestamp: Op
     Ok(found)
 }
 
-/// The one snapshot that `show` or `export` is about.
+/// The single snapshot that the options of `show` or `export` select.
 pub(super) async fn find(repository: &Repository, args: &ShowArgs) -> Result<(Listed, SnapshotInfo)> {
     let mut found = matching(repository, &args.snapshot, args.timestamp.as_deref()).await?;
     if found.len() > 1 {
@@ -35,7 +35,7 @@ pub(super) async fn find(repository: &Repository, args: &ShowArgs) -> Result<(Li
     Ok((listed, repository.read_info(&id).await?))
 }
 
-/// The tables and views of a snapshot. A missing meta is damage.
+/// The tables and views of a snapshot. A missing metadata object is reported as `Corrupt`.
 pub(super) async fn meta(repository: &Repository, info: &SnapshotInfo) -> Result<SnapshotMeta> {
     repository.read_meta(info).await.map_err(|error| match error.kind() {
         ErrorKind::NotFound => Error::corrupt(format!("snapshot '{}' is damaged: {error}", info.label)),

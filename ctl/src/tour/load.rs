@@ -1,7 +1,7 @@
-//! Stream load with bounded memory: rows are made while the request runs, a few pieces ahead of the network.
+//! Stream load with bounded memory: rows are generated during the request, a few chunks ahead of the network.
 //!
-//! A body that is made on the fly cannot be sent twice, so the frontend is first asked with an empty request where the
-//! rows should go, and the body goes straight to the backend it names.
+//! A generated body cannot be resent after a redirect, so an empty request first asks the frontend for a backend, and
+//! the body goes directly to that backend.
 
 use crate::tour::tables::Table;
 use bytes::Bytes;
@@ -11,10 +11,10 @@ use reqwest::{Body, Client, RequestBuilder, StatusCode, redirect};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-/// Pieces of text that may wait for the network.
+/// Chunks of text buffered ahead of the network.
 const PIECES_AHEAD: usize = 8;
 
-/// Where and as whom to load.
+/// A stream load client for one database.
 #[derive(Debug, Clone)]
 pub struct Loader {
     client: Client,
@@ -67,7 +67,7 @@ impl Loader {
         self.load_rows((table.name(), label), bar, write).await
     }
 
-    /// Load the rows that `write` gives, which returns their number, into a table under a label.
+    /// Load the rows that `write` generates into a table under a label. `write` returns the row count.
     pub async fn load_rows(
         &self,
         (table, label): (&str, &str),
@@ -103,7 +103,7 @@ impl Loader {
         check(label, reply.map_err(|error| Error::unavailable(format!("load {label}: {error:?}")))?).await
     }
 
-    /// The backend's URL.
+    /// Ask the frontend for the backend URL to send the load to.
     async fn target(&self, table: &str, label: &str) -> Result<String> {
         let url = format!("http://{}/api/{}/{table}/_stream_load", self.http, self.database);
         let reply = self.request(&url, label).header("content-length", "0").send().await;

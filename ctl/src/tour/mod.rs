@@ -1,7 +1,7 @@
-//! The tour: two tables with real data, backed up in full and incrementally, dropped, restored and compared by column.
+//! The tour: loads two TPC-H tables, takes a full and an incremental backup, then drops, restores and compares them.
 //!
-//! Nothing here is special: every step is a statement or an HTTP request that a user could send, and is printed. The
-//! tour can be repeated; each run takes a new label and starts from new tables.
+//! Every step is a statement or an HTTP request that a user could send, and is printed. The tour can be repeated; each
+//! run uses a new label and new tables.
 
 pub mod load;
 pub mod tables;
@@ -19,16 +19,16 @@ use tables::Table;
 
 const REPOSITORY: &str = "tour_repo";
 
-/// Where the tour takes place.
+/// The cluster, database and repository that the tour uses.
 #[derive(Debug)]
 pub struct Place {
-    /// As whom, at which frontend.
+    /// The frontend's MySQL address and credentials.
     pub login: Login,
-    /// HTTP of the frontend.
+    /// The frontend's HTTP address.
     pub http: String,
     /// Broker group.
     pub broker: String,
-    /// Database, made when missing.
+    /// The database; created if it is missing.
     pub database: String,
     /// Repository location.
     pub location: String,
@@ -37,7 +37,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// From the options, filled up from the cluster's directory.
+    /// Build from the options, with defaults from the cluster's directory.
     pub(crate) fn new(args: &TourArgs) -> Result<Place> {
         let home = args.dir.as_deref().map(Home::new).transpose()?;
         let state = home.as_ref().map(Home::load).transpose()?;
@@ -58,13 +58,11 @@ impl Place {
         })
     }
 
-    /// A loader into the database.
     pub(crate) fn loader(&self) -> Result<Loader> {
         Loader::new(&self.http, &self.login.user, &self.login.password, &self.database)
     }
 }
 
-/// Run the tour.
 pub(crate) async fn run(args: &TourArgs) -> Result<()> {
     if !(args.scale > 0.0 && args.scale <= 1000.0) {
         return Err(Error::invalid(format!("scale factor {}: must be above 0 and at most 1000", args.scale)));
@@ -111,7 +109,7 @@ pub(crate) async fn run(args: &TourArgs) -> Result<()> {
     conclude(&before, &after, rows, begun)
 }
 
-/// Make both tables anew.
+/// Drop and recreate both tables.
 pub async fn create_tables(session: &mut Session, place: &Place, buckets: u32, replicas: usize) -> Result<()> {
     let database = &place.database;
     say_and_run(session, &format!("CREATE DATABASE IF NOT EXISTS {database}")).await?;
@@ -168,7 +166,7 @@ async fn load_more(place: &Place, scale: f64, label: &str) -> Result<u64> {
     Ok(all)
 }
 
-/// What an incremental backup saved, from its row of SHOW SNAPSHOT.
+/// Describe the upload that an incremental backup saved, from its row of SHOW SNAPSHOT.
 fn savings(snapshot: &Row) -> Result<String> {
     let (new, reused) = (snapshot.number("NewBytes")? as f64, snapshot.number("ReusedBytes")? as f64);
     Ok(format!(
@@ -194,7 +192,7 @@ async fn backup(session: &mut Session, place: &Place, label: &str, kind: &str) -
     Ok(row.clone())
 }
 
-/// Make the repository, or take it as it is when it lies at the same location; returns its name.
+/// Create the repository, or reuse it if it already exists at the same location; returns its name.
 pub async fn ensure_repository<'a>(session: &mut Session, place: &Place, name: &'a str) -> Result<&'a str> {
     let known = session.query("SHOW REPOSITORIES").await?;
     if let Some(row) = known.iter().find(|row| row.get("RepoName") == name) {

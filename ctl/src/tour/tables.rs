@@ -1,15 +1,15 @@
-//! The two TPC-H tables of the tour: their statements, and their rows as text; pure.
+//! The tour's two TPC-H tables: their SQL statements and their rows as text. Pure.
 
 use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 use std::fmt::Write;
 use tpchgen::generators::{LineItemGenerator, OrderGenerator};
 
-/// Text is handed on in pieces of about this size.
+/// Approximate size of the chunks in which text is emitted.
 const PIECE: usize = 256 * 1024;
 /// One load request carries about this much text.
 const PART_BYTES: f64 = 64.0 * 1024.0 * 1024.0;
-/// Most load requests per table: each makes one rowset per tablet.
+/// Maximum number of load requests per table; each creates one rowset per tablet.
 const MAX_PARTS: u32 = 8;
 /// First and last year of TPC-H dates.
 const YEARS: std::ops::RangeInclusive<u32> = 1992..=1998;
@@ -24,10 +24,10 @@ pub enum Table {
 }
 
 impl Table {
-    /// Both, in the order in which they are loaded.
+    /// Both tables, in load order.
     pub const ALL: [Table; 2] = [Table::LineItem, Table::Orders];
 
-    /// Its name.
+    /// The table's SQL name.
     pub fn name(self) -> &'static str {
         match self {
             Table::LineItem => "lineitem",
@@ -35,7 +35,7 @@ impl Table {
         }
     }
 
-    /// Columns and their types, in the order of the text.
+    /// Columns and their types, in the order of the generated text.
     pub(crate) fn columns(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Table::LineItem => &[
@@ -70,12 +70,12 @@ impl Table {
         }
     }
 
-    /// The key, which is also what rows are distributed by.
+    /// The key column, which is also the distribution column.
     fn key(self) -> &'static str {
         self.columns()[0].0
     }
 
-    /// The date whose month decides the partition.
+    /// The date column by whose month the table is partitioned.
     fn date(self) -> &'static str {
         match self {
             Table::LineItem => "l_shipdate",
@@ -83,7 +83,7 @@ impl Table {
         }
     }
 
-    /// Partitions, written in both forms the grammar has: fixed ranges for one table, upper bounds for the other.
+    /// The partition list. To show both syntaxes, one table uses fixed ranges and the other upper bounds.
     fn partitions(self) -> String {
         let months = YEARS.flat_map(|year| (1..=12).map(move |month| (year, month)));
         let lines: Vec<String> = months
@@ -99,13 +99,12 @@ impl Table {
         lines.join(",\n  ")
     }
 
-    /// The CREATE TABLE statement.
     pub(crate) fn create(self, database: &str, buckets: u32, replicas: usize) -> String {
         let partitions = format!("\nPARTITION BY RANGE({}) (\n  {}\n)", self.date(), self.partitions());
         self.create_with(database, &partitions, buckets, replicas)
     }
 
-    /// The same without partitions.
+    /// The CREATE TABLE statement without partitions.
     pub fn create_whole(self, database: &str, buckets: u32, replicas: usize) -> String {
         self.create_with(database, "", buckets, replicas)
     }
@@ -122,13 +121,13 @@ impl Table {
         )
     }
 
-    /// Count and an order-independent checksum of every column.
+    /// A query for the row count and an order-independent checksum of every column.
     pub fn fingerprint(self, database: &str) -> String {
         let sums: Vec<String> = self.columns().iter().map(|(name, _)| format!("checksum({name})")).collect();
         format!("SELECT count(*), {} FROM {database}.{}", sums.join(", "), self.name())
     }
 
-    /// About how many bytes of text the table has.
+    /// Approximate size of the table as text, in bytes.
     pub fn text_bytes(self, scale: f64) -> u64 {
         let at_one = match self {
             Table::LineItem => 753_000_000.0,
@@ -137,14 +136,14 @@ impl Table {
         (at_one * scale) as u64
     }
 
-    /// How many load requests carry it.
+    /// Number of load requests for the table.
     pub(crate) fn parts(self, scale: f64) -> u32 {
         let wanted = (self.text_bytes(scale) as f64 / PART_BYTES).ceil();
         (wanted as u32).clamp(1, MAX_PARTS)
     }
 
-    /// Write the text of part `part` of `parts` (from 1), piece by piece. Returns the number of rows. `give` returns
-    /// false when nobody wants more.
+    /// Pass the text of part `part` of `parts` (from 1) to `give` in chunks, until it returns false. Returns the row
+    /// count.
     pub(crate) fn write_part(self, scale: f64, part: u32, parts: u32, give: impl FnMut(Bytes) -> bool) -> Result<u64> {
         let number = |n: u32| i32::try_from(n).map_err(|_| Error::invalid("too many parts"));
         let (part, parts) = (number(part)?, number(parts)?);
@@ -155,7 +154,7 @@ impl Table {
     }
 }
 
-/// The generator ends each row with a separator; a load takes separators between columns only.
+/// Write the rows without the generator's trailing separator, which a load does not accept.
 fn write_rows<R: std::fmt::Display>(rows: impl Iterator<Item = R>, mut give: impl FnMut(Bytes) -> bool) -> u64 {
     let mut count = 0;
     let mut text = String::with_capacity(PIECE + 1024);

@@ -17,7 +17,7 @@ pub(crate) mod in_statement {
     use coffer_fe_sql::ast::{Backup, Properties};
     use coffer_stdx::Result;
 
-    /// The BACKUP statement that equals a schedule's run, or `None` if the database is skipped.
+    /// The BACKUP statement equivalent to a schedule's run, or `None` if the database is skipped.
     #[deprecated(note = "schedules submit a `submit::backup::BackupRequest`")]
     pub fn backup(
         state: &State,

@@ -1,9 +1,9 @@
 //! Backup, restore and verify jobs on the leader, the schedules that start them, and the operations on repositories.
 //!
-//! A job is its record in the replicated state; everything else here can be lost. [`backup`] and [`restore`] decide what
-//! to do next from the record, a [`job::runtime_state`] and [`job::cluster_status`] (pure); `scheduler::driver` asks them after every event and carries out
-//! the answer, `scheduler::runner` does the tasks. Each state is a log entry of its own before its tasks run; every task may be
-//! repeated; a late driver's proposal names the state it was made in and is refused when that has passed.
+//! A job's only durable state is its replicated record. The pure planners [`backup`] and [`restore`] compute the next
+//! actions from that record, a [`job::runtime_state`] and a [`job::cluster_status`]. `scheduler::driver` calls them
+//! after every event and executes the actions; `scheduler::runner` runs the tasks. Each state is logged before its
+//! tasks run, and every task is idempotent. A proposal names the state it was made in, so a stale one is rejected.
 //!
 //! Modules, bottom to top: `job` | `context`, `backup`, `restore` | `repository` | `submit` | `global` | `schedule` |
 //! `verify`, `status` | `scheduler`.
@@ -40,14 +40,14 @@ use job::lease::LeaseAttempts;
 use status::progress::ProgressBoard;
 use std::sync::Arc;
 
-/// The handle that statements use; cloned freely.
+/// A cheaply cloned handle through which statements reach the job scheduler.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
     board: ProgressBoard,
     lease_attempts: LeaseAttempts,
 }
 
-/// Drive all jobs while this frontend leads; ends with `shutdown`.
+/// Drives all jobs whenever this frontend is the leader, until `shutdown`.
 pub fn start(meta: Meta, backends: Backends, config: Arc<Config>, shutdown: Shutdown) -> Jobs {
     let jobs = Jobs::default();
     let context = jobs.context(meta, backends, config);
@@ -66,12 +66,12 @@ impl Jobs {
         self.lease_attempts.wait(job).await;
     }
 
-    /// [`remover`], which also knows the leases that this frontend failed to release.
+    /// Like [`remover`], but also includes the leases that this frontend failed to release.
     pub fn remover(&self, state: &coffer_fe_meta::state::State, now_ms: u64) -> coffer_repo::Remover {
         self.lease_attempts.remover(state, now_ms)
     }
 
-    /// How a job gets on; `None` when it does not run here.
+    /// A job's progress; `None` if this frontend is not running it.
     pub fn progress(&self, job: JobId) -> Option<JobProgress> {
         self.board.job(job)
     }

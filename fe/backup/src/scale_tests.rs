@@ -1,7 +1,7 @@
-//! What a job of very many tablets costs its frontend: bytes in the log, memory, and time of its own work, with backends
-//! that answer every task at once. One event at a time, as the worst case of a driver.
+//! Measures a frontend's log bytes, memory and processing time for a job with very many tablets. Simulated backends
+//! answer at once, and events arrive one at a time, which is the driver's worst case.
 //!
-//! `cargo test --workspace --lib -- --ignored --nocapture 300_000` measures the largest job there may be.
+//! `cargo test --workspace --lib -- --ignored --nocapture 300_000` measures the largest allowed job.
 
 use crate::backup::snapshot;
 use crate::job::action::{Action, Event, Fact, Key, Task};
@@ -25,10 +25,8 @@ use std::time::{Duration, Instant};
 
 const BACKENDS: u64 = 100;
 const REPLICAS: u32 = 3;
-/// What one tablet may cost in the log.
 const LOG_BYTES_PER_TABLET: f64 = 64.0;
 
-/// What a job cost.
 #[derive(Debug)]
 struct Cost {
     log_bytes: usize,
@@ -61,7 +59,7 @@ fn memory_mib(field: &str) -> f64 {
 }
 
 impl Scale {
-    /// Tables of 10 partitions, all tablets with rows.
+    /// Creates tables of 10 partitions each, with rows in every tablet.
     fn new(tablets: usize) -> Scale {
         let mut state = State { rules: feature_version::KNOWN, ..State::default() };
         let addresses = (0..BACKENDS).map(|n| (format!("be{n}"), 9050)).collect();
@@ -133,7 +131,7 @@ impl Scale {
         Scale { state, db, repository, cost }
     }
 
-    /// As the log does: written, read, applied.
+    /// Serializes, deserializes and applies a command, as the Raft log does.
     fn propose(&mut self, command: &Command) -> Outcome {
         let bytes = serde_json::to_vec(command).unwrap();
         self.cost.log_bytes += bytes.len();
@@ -161,7 +159,7 @@ impl Scale {
         JobId(made(self.propose(&Command::CreateBackup(new))))
     }
 
-    /// All tables under other names, as RESTORE plans them.
+    /// Submits a restore of all tables under new names.
     fn restore(&mut self) -> JobId {
         let mut places = Places::new(self.state.backends.keys().map(|backend| (*backend, 0)));
         let targets = planned(&self.state.databases[&self.db], &mut places);
@@ -200,7 +198,7 @@ impl Scale {
         }
     }
 
-    /// What the frontend itself does for a task, and what a backend answers.
+    /// Does the frontend's share of a task and simulates the backend's reply.
     fn perform(&self, job: JobId, task: &Task) -> Fact {
         match task.key {
             Key::Snapshot(_) => {
@@ -238,7 +236,7 @@ impl Scale {
         }
     }
 
-    /// From the statement to the last trace of the job.
+    /// Runs a job from submission through cleanup.
     fn run(mut self, submit: impl FnOnce(&mut Scale) -> JobId) -> Scale {
         let before = memory_mib("VmRSS:");
         let began = Instant::now();
@@ -294,7 +292,7 @@ fn a_tablet_costs_few_bytes_in_the_log_and_no_task_of_its_own() {
     for submit in [Scale::backup, Scale::restore] {
         let cost = Scale::new(TABLETS).run(submit).cost;
         assert!(cost.log_bytes as f64 / (TABLETS as f64) < LOG_BYTES_PER_TABLET, "{cost:?}");
-        // A backend is asked a few times, whatever the number of its tablets: none is made before its files come.
+        // Each backend gets only a few tasks, because no tablet is created ahead of its download.
         assert!(cost.tasks < TABLETS / 5, "{cost:?}");
     }
 }
@@ -305,7 +303,7 @@ fn a_tablet_costs_few_bytes_in_the_log_and_no_task_of_its_own() {
 fn a_job_of_300_000_tablets() {
     const TABLETS: usize = 300_000;
     for (name, submit) in [("BACKUP", Scale::backup as fn(&mut Scale) -> JobId), ("RESTORE", Scale::restore)] {
-        // A frontend has its catalog before the job; what its pages were used for before counts for neither.
+        // Reset the peak RSS, so that earlier allocations do not count.
         std::fs::write("/proc/self/clear_refs", "5").unwrap();
         let cost = Scale::new(TABLETS).run(submit).cost;
         let per_tablet = cost.log_bytes as f64 / TABLETS as f64;

@@ -1,7 +1,7 @@
-//! A world on one thread for the plans: the real `apply`, backends that do what they are told, and faults on demand.
+//! A single-threaded simulation for the planners, with the real `apply`, mock backends and fault injection.
 //!
-//! Two drills belong to every kind of job: repeat every action, and fail every action once. A third changes the leader
-//! after every event. In all of them the job must end as it would have without.
+//! Every job kind is run with each action repeated, with each action failing once, and with a leader change after each
+//! event. The job must end the same way as without faults.
 
 use crate::job::action::{Action, Event, Fact, Key, Task};
 use crate::job::cluster_status::{Facts, Health};
@@ -21,45 +21,43 @@ use coffer_stdx::Error;
 use coffer_table::{Column, ColumnType, Schema};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A plan that does not end is a defect.
+/// Step limit that detects a job which never ends.
 const MAX_STEPS: usize = 2_000;
 
-/// What goes wrong.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Faults {
-    /// Every event comes twice, every proposal is made twice.
+    /// Deliver every event and every proposal twice.
     pub(super) repeat: bool,
-    /// The so-manieth task fails once like this.
+    /// The task with this index fails once with this error.
     pub(super) fail: Option<(usize, Error)>,
-    /// The leader changes after so many events.
+    /// The leader changes after this many events.
     pub(super) new_leader: Option<usize>,
 }
 
-/// State, memory, backends.
+/// The simulated cluster: replicated state, leader memory and backends.
 pub(super) struct World {
     pub(super) state: State,
     pub(super) job: JobId,
     pub(super) memory: Memory,
     pub(super) health: BTreeMap<BackendId, Health>,
     pub(super) now_ms: u64,
-    /// When the driver of now took over.
+    /// When the current driver took over.
     pub(super) began_ms: u64,
-    /// What was written down by then of the time of the job.
+    /// The job's recorded elapsed time at `began_ms`.
     pub(super) spent_ms: u64,
     pub(super) faults: Faults,
-    /// Tasks begun so far.
     pub(super) begun: Vec<Task>,
     /// States seen, in order.
     pub(super) seen: Vec<&'static str>,
-    /// Tablets that a backend has no good replica of, or not of the pinned version any more.
+    /// Replicas that are damaged or no longer have the pinned version.
     pub(super) broken: BTreeSet<(TabletId, BackendId)>,
-    /// Snapshots that backends made: they stay, whatever becomes of the replica.
+    /// Snapshots that backends created. They survive later changes to the replica.
     pub(super) linked: BTreeSet<(TabletId, BackendId)>,
-    /// What backends downloaded for the job: theirs until they are told to let go.
+    /// Tablets that backends downloaded and keep until the job is released.
     downloaded: BTreeSet<(TabletId, BackendId)>,
-    /// Backends that do not get through to the repository.
+    /// Backends that cannot reach the repository.
     pub(super) cut_off: BTreeSet<BackendId>,
-    /// Whether the frontend does not either.
+    /// Whether the frontend cannot reach the repository.
     pub(super) repository_away: bool,
     events: usize,
 }
@@ -254,7 +252,7 @@ impl World {
         error.as_ref().map(|error| error.message.clone())
     }
 
-    /// Until the job is cleaned up, or `until` says so.
+    /// Runs until the job is cleaned up or `until` returns true.
     pub(super) fn run_until(&mut self, until: impl Fn(&World) -> bool) {
         for _ in 0..MAX_STEPS {
             if self.seen.last() != Some(&self.name()) {
@@ -308,7 +306,7 @@ impl World {
         }
     }
 
-    /// Another frontend takes over, whose clock is so much ahead.
+    /// Fails over to a leader whose clock is `ahead_ms` ahead.
     pub(super) fn new_leader(&mut self, ahead_ms: u64) {
         self.memory = Memory::default();
         self.now_ms += ahead_ms;
@@ -323,13 +321,13 @@ impl World {
         apply(&mut self.state, command).into_result().unwrap();
         if self.faults.repeat {
             let before = self.state.clone();
-            // Either refused or without effect.
+            // A repeated command is either rejected or has no effect.
             let _ = apply(&mut self.state, command);
             assert_eq!(self.state, before, "{command:?} twice");
         }
     }
 
-    /// How many tablets of a download have a peer. Each tablet of a restore has one byte.
+    /// The number of a download's tablets that are copied from a peer. Each simulated tablet has one byte.
     fn copied(&self, task: &Task) -> u64 {
         let (Key::Download(part), Some(job)) = (task.key, self.state.restores.get(&self.job)) else { return 0 };
         let RestoreState::Downloading { done } = &job.state else { panic!("{task:?} in {}", self.name()) };

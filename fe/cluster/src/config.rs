@@ -1,6 +1,6 @@
-//! What an operator sets: a TOML file, every key with a default, unknown keys refused by name.
+//! The frontend's TOML configuration. Every key has a default, and unknown keys are rejected by name.
 //!
-//! Keys that only one part reads are documented here all the same, so that this file is the whole list.
+//! All keys are documented here, whichever component reads them.
 
 use coffer_proto::tls::TlsConfig;
 pub use coffer_stdx::options::{Flag, Live};
@@ -16,31 +16,34 @@ use std::time::Duration;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where the metadata lives: the Raft log, its snapshots, the identity of this node. Default `/var/lib/coffer/fe`.
+    /// The directory for the metadata: the Raft log, its snapshots and this node's identity. Default
+    /// `/var/lib/coffer/fe`.
     pub meta_dir: PathBuf,
     /// The name or address under which backends, other frontends and HTTP clients reach this machine.
     /// Default `127.0.0.1`.
     pub host: String,
-    /// MySQL protocol. Default `0.0.0.0:9030`.
+    /// The listen address for the MySQL protocol. Default `0.0.0.0:9030`.
     pub mysql_listen: SocketAddr,
-    /// HTTP: stream load, health, metrics. Default `0.0.0.0:8030`.
+    /// The listen address for HTTP: stream load, health and metrics. Default `0.0.0.0:8030`.
     pub http_listen: SocketAddr,
-    /// gRPC between the processes of the cluster. Default `0.0.0.0:9010`.
+    /// The listen address for gRPC between cluster processes. Default `0.0.0.0:9010`.
     pub grpc_listen: SocketAddr,
-    /// "host:port" under which others reach the gRPC service, where that is not `host` and the port of `grpc_listen`.
+    /// The "host:port" at which others reach the gRPC service, if it differs from `host` and the port of `grpc_listen`.
     /// Default empty.
     pub grpc_advertise: String,
-    /// gRPC address ("host:port") of a frontend of the cluster to join; counts only while `meta_dir` is empty. Without it
-    /// an empty `meta_dir` begins a new cluster on loopback; elsewhere `coffer-fe init` does. Default empty.
+    /// The gRPC address ("host:port") of a frontend in the cluster to join; used only while `meta_dir` is empty.
+    /// Without it, an empty `meta_dir` starts a new cluster on loopback; on other addresses, run `coffer-fe init`.
+    /// Default empty.
     pub helper: String,
-    /// A file with the secret that all processes of the cluster share; only its owner may read it. Empty (the default):
-    /// none; gRPC then listens on loopback only, unless there are certificates or `trust_network` is set.
+    /// The file with the secret that all cluster processes share; only its owner may read it. Default empty: no secret,
+    /// and gRPC listens on loopback only, unless there are certificates or `trust_network` is set.
     pub cluster_secret_file: PathBuf,
-    /// The file with the key of secrets in the metadata, the same on every frontend; best outside of `meta_dir`. Where there is
-    /// none, and in empty (the default): `metadata.key` in `meta_dir`, made when a new cluster starts.
+    /// The file with the key that encrypts secrets in the metadata. It must be the same on every frontend, and is best
+    /// kept outside `meta_dir`. If the file is missing or this is empty (the default), `metadata.key` in `meta_dir` is
+    /// used, which a new cluster creates.
     pub metadata_key_file: PathBuf,
-    /// Whether calls without the cluster's secret are served: the network keeps strangers out, or the cluster is getting its
-    /// secret just now. Default false.
+    /// Whether to serve calls without the cluster secret, on a trusted network or while a secret is being rolled out.
+    /// Default false.
     pub trust_network: bool,
     /// Certificates: TLS between processes and on the MySQL and HTTP ports. Default: none.
     pub tls: TlsConfig,
@@ -48,69 +51,67 @@ pub struct Config {
     pub local_roots: Vec<PathBuf>,
     /// Folder with `core-site.xml` and `hdfs-site.xml` for `hdfs://` repositories without a broker. Default: none.
     pub conf_dir: Option<PathBuf>,
-    /// Level and shape of log lines. Default level `info,openraft=off`.
+    /// The level and format of log lines. Default level `info,openraft=off`.
     pub log: LogConfig,
 
-    /// Whether every statement, load and failed login is noted in the audit log. Default true.
+    /// Whether every statement, load and failed login is written to the audit log. Default true.
     pub audit_log: bool,
     /// The directory of the audit log. Empty (the default): `audit` below `meta_dir`.
     pub audit_dir: PathBuf,
     /// Whether `/metrics` answers without a user and a password. Default false.
     pub metrics_public: bool,
 
-    /// MySQL connections at a time. Default 1024.
+    /// Maximum concurrent MySQL connections. Default 1024.
     pub max_connections: usize,
-    /// A connection that says nothing for so long is closed, seconds. Default 28800.
+    /// Seconds after which an idle connection is closed. Default 28800.
     pub wait_timeout_s: u64,
-    /// Replicas of a new partition when the statement does not say, limited to the backends that are alive. Default 3.
+    /// The default replica count of a new partition, capped at the number of live backends. Default 3.
     pub default_replication_num: Live,
-    /// Buckets of a new partition when the statement does not say. Default 10.
+    /// The default bucket count of a new partition. Default 10.
     pub default_buckets: Live,
 
-    /// How often backends and brokers are asked whether they live, milliseconds. Default 1000.
+    /// The heartbeat interval for backends and brokers, in milliseconds. Default 1000.
     pub heartbeat_ms: u64,
-    /// Without a heartbeat for so long a backend or broker counts as dead, milliseconds. Default 5000.
+    /// Milliseconds without a heartbeat after which a backend or broker counts as dead. Default 5000.
     pub heartbeat_timeout_ms: u64,
-    /// A load that has not committed after so long is aborted, seconds, unless it names its own timeout. Default 600.
+    /// Seconds after which an uncommitted load is aborted, unless it sets its own timeout. Default 600.
     pub load_timeout_s: Live,
-    /// A load of two phases that was neither committed nor aborted after so long is aborted, seconds. Default 3600.
+    /// Seconds after which a two-phase load that was neither committed nor aborted is aborted. Default 3600.
     pub stream_load_default_precommit_timeout_second: Live,
     /// How long a committed load waits to become visible before it answers `Publish Timeout`, milliseconds.
     /// Default 30000.
     pub publish_timeout_ms: Live,
-    /// Labels of ended loads are remembered for so long, seconds. Default 259200 (3 days).
+    /// Seconds for which the labels of ended loads are remembered. Default 259200 (3 days).
     pub label_keep_s: Live,
-    /// A backup or restore that has not ended after so long is cancelled, seconds, unless it names its own timeout.
-    /// Default 86400.
+    /// Seconds after which a backup or restore is cancelled, unless it sets its own timeout. Default 86400.
     pub job_timeout_s: Live,
     /// A job's lease in its repository expires this long after the last renewal, seconds; 5 to 604800. Default 1800.
     pub repository_lease_s: Live,
-    /// A backup or restore of more tablets is refused; at most 1000000. Default 300000.
+    /// Maximum tablets in one backup or restore; at most 1000000. Default 300000.
     pub max_backup_tablets_per_job: Live,
 
-    /// What was dropped without FORCE, and what a restore replaced, can be brought back for so long, seconds.
-    /// Default 86400.
+    /// Seconds for which objects dropped without FORCE, or replaced by a restore, can be recovered. Default 86400.
     pub catalog_trash_expire_second: Live,
-    /// Whether dynamic partitions are made and dropped. Default true.
+    /// Whether dynamic partitions are created and dropped. Default true.
     pub dynamic_partition_enable: Flag,
-    /// How often each table with dynamic partitions is looked at, seconds. Default 600.
+    /// Seconds between checks of each table with dynamic partitions. Default 600.
     pub dynamic_partition_check_interval_seconds: Live,
-    /// Partitions that a table with dynamic partitions may want at a time. Default 20000, which is the most a table can have.
+    /// Maximum partitions that a table's dynamic partitioning may require at a time. Default 20000, the limit for any
+    /// table.
     pub max_dynamic_partition_num: Live,
 
-    /// A backend that the leader has not reached for so long is given up: its replicas are made anew on other backends, as
-    /// far as there are healthy copies and room. What it has too many when it comes back is removed. Seconds; 0: never.
-    /// Default 1800.
+    /// Seconds after which the replicas of an unreachable backend are recreated on other backends, given healthy copies
+    /// and space; 0 means never. If the backend returns, its surplus replicas are removed. Default 1800.
     pub tablet_repair_delay_factor_second: Live,
 
     /// Print databases in BackupObjs as `default_cluster:db`, as old scripts expect. Default false.
     pub show_default_cluster: bool,
 
-    /// How often each repository is looked at for SHOW REPOSITORIES, seconds. Default 60.
+    /// Seconds between health checks of each repository for SHOW REPOSITORIES. Default 60.
     pub repository_check_s: u64,
 
-    /// For rehearsals: a directory in which files named after states (`UPLOADING`) hold backup and restore jobs there.
-    /// Default empty: nothing is held.
+    /// For testing: a directory in which a file named after a state (`UPLOADING`) pauses backup and restore jobs in
+    /// that state. Default empty: no job is paused.
     pub job_hold_dir: PathBuf,
 
     /// Memory of all queries together, MiB. Sorts and aggregates spill; otherwise the largest query fails. Default 1024.
@@ -205,7 +206,7 @@ impl Config {
         Ok(config)
     }
 
-    /// Refuse values that cannot work, by name.
+    /// Rejects invalid values with an error that names the key.
     pub fn check(&self) -> Result<()> {
         let wrong = |key: &str, why: &str| Err(Error::invalid(format!("config {key}: {why}")));
         if self.host.is_empty() || self.host.contains([':', '/', ' ']) {
@@ -280,12 +281,12 @@ impl Config {
         )))
     }
 
-    /// Where the audit log lies.
+    /// The directory of the audit log.
     pub fn audit_path(&self) -> PathBuf {
         if self.audit_dir.as_os_str().is_empty() { self.meta_dir.join("audit") } else { self.audit_dir.clone() }
     }
 
-    /// Where the key of secrets in the metadata belongs, and where it lies when nobody put it there.
+    /// The configured path of the metadata key, and its fallback path in `meta_dir`.
     pub fn metadata_key_paths(&self) -> (PathBuf, PathBuf) {
         let inner = self.meta_dir.join("metadata.key");
         match self.metadata_key_file.as_os_str().is_empty() {

@@ -1,8 +1,8 @@
-//! Care for the key of the metadata's secrets, while the frontend runs: a new cluster gets one, one that was
-//! copied here is read, and what an older version left in plain text is sealed by the leader.
+//! Background management of the metadata key: creates one for a new cluster, loads one that was copied here, and on the
+//! leader encrypts secrets that an older version stored in plain text.
 //!
-//! Nothing waits for it. A crash leaves plain properties plain, for the next start; the text that was plain stays in the log
-//! until the next snapshot.
+//! Nothing waits for this. After a crash, the remaining plain properties are encrypted at the next start. The plain
+//! text stays in the log until the next snapshot.
 
 use crate::backends::Backends;
 use crate::keyring::{Vault, is_plain_secret};
@@ -13,11 +13,10 @@ use coffer_fe_raft::{FIRST_NODE, Meta, NodeId};
 use coffer_stdx::shutdown::Shutdown;
 use std::time::Duration;
 
-/// Between two looks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Read the key. Where there is none, and nothing that needs one, the frontend that began the cluster makes it, or one that
-/// is alone; others wait for a copy of it, so that a cluster has one key.
+/// Loads the key. If there is none and no secret is encrypted yet, the founding frontend or a lone frontend creates it.
+/// Others wait for a copy, so that a cluster has only one key.
 pub fn begin(meta: &Meta, vault: &Vault) -> Result<()> {
     if vault.load()? || !meta.leadership().borrow().leading || lacks_a_key(meta, vault) {
         return Ok(());
@@ -26,17 +25,17 @@ pub fn begin(meta: &Meta, vault: &Vault) -> Result<()> {
     if makes_a_key(meta.node_id(), frontends) { vault.create() } else { Ok(()) }
 }
 
-/// Whether a frontend makes a key by itself when it leads and finds none.
+/// Whether a frontend creates a key when it is the leader and finds none.
 fn makes_a_key(node: NodeId, frontends: usize) -> bool {
     node == FIRST_NODE || frontends <= 1
 }
 
-/// Whether something is sealed with a key that is not here.
+/// Whether any secret is encrypted with a key that this frontend lacks.
 fn lacks_a_key(meta: &Meta, vault: &Vault) -> bool {
     meta.view(|state| state.repositories.values().any(|one| vault.lacks_key_of(&one.properties)))
 }
 
-/// Take in a key that was copied here, and seal what is plain, until shutdown.
+/// Loads a key that was copied here and encrypts plain-text secrets, until shutdown.
 pub async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
     let mut said = false;
     while !shutdown.is_begun() {
@@ -56,8 +55,8 @@ pub async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
     }
 }
 
-/// Why this frontend could not use or make repositories with secrets if it led; empty when it could. Said before it leads, by all
-/// but the one that makes the key: then it is too late for a copy.
+/// Why this frontend, as leader, could not use or create repositories with secrets; empty if it could. Every frontend
+/// except the key's creator reports this in advance, while there is still time to copy the key.
 fn complaint(meta: &Meta, vault: &Vault) -> String {
     let frontends = meta.view(|state| state.frontends.len());
     let waits = || !makes_a_key(meta.node_id(), frontends) && !vault.is_ready() && !vault.load().unwrap_or(false);
@@ -101,7 +100,7 @@ async fn seal_what_is_plain(meta: &Meta, vault: &Vault) -> Result<()> {
     Ok(())
 }
 
-/// The plain secrets of each repository that has some.
+/// The plain-text secrets of each repository that has any.
 fn plain(state: &State) -> Vec<AlteredRepository> {
     let of = state.repositories.values().map(|one| AlteredRepository {
         repository: one.id,

@@ -1,17 +1,17 @@
-//! Secrets of repositories are sealed before they go into the metadata, with a key that is not part of it.
+//! Encrypts (seals) repository secrets before they enter the metadata, with a key that is stored outside it.
 //!
-//! The key lies in a file of its own (option `metadata_key_file`), is never replicated, exported or shown, and is the same on
-//! all frontends of a cluster: a new cluster makes it, the operator copies it to frontends that join, as the cluster secret. A
-//! file may hold several keys, one per line: the first seals, all open. So the log, its snapshots, what goes between
-//! frontends, dumps and exports hold sealed text only: `sealed:1:<id of the key>:<nonce and ChaCha20-Poly1305 in base64>`,
-//! bound to the name of the property. Text that is not sealed, from before there was a key, is read as it is.
+//! The key has its own file (option `metadata_key_file`) and is never replicated, exported or shown. All frontends need
+//! the same key: a new cluster creates it, and the operator copies it to joining frontends, like the cluster secret. A
+//! file may hold several keys, one per line; the first encrypts and all decrypt. The log, snapshots, traffic between
+//! frontends, dumps and exports thus contain only `sealed:1:<id of the key>:<nonce and ChaCha20-Poly1305 in base64>`,
+//! bound to the property's name. Plain text from before there was a key is read as is.
 //!
-//! The place for the file is outside of the metadata's directory, so that a copy of that directory has no key. Where the
-//! process may not write there (it makes a key only when the operator did not), and in what was installed before, the key
-//! lies in the directory itself; keys of both places open.
+//! The file belongs outside the metadata directory, so that a copy of that directory has no key. It is inside the
+//! directory in older installations, or if the process had to create a key and could not write elsewhere. Keys from
+//! both locations decrypt.
 //!
-//! The file is written aside, synced and renamed: a crash leaves the old one or the new one. Who loses every copy of the key
-//! loses the sealed secrets, and nothing else: ALTER REPOSITORY gives them again.
+//! The file is replaced atomically (write, fsync, rename). Losing every copy of the key loses only the sealed secrets,
+//! which ALTER REPOSITORY can set again.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -27,9 +27,8 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
 
-/// Bytes of a key.
+/// The length of a key in bytes.
 pub const KEY_BYTES: usize = 32;
-/// Keys in one file.
 const MAX_KEYS: usize = 64;
 const SEALED: &str = "sealed:1:";
 const ID: &str = "coffer 2026-11 id of a metadata key";
@@ -37,19 +36,18 @@ const ID: &str = "coffer 2026-11 id of a metadata key";
 /// The keys of this frontend.
 pub struct Vault {
     path: PathBuf,
-    /// Where a key lies that is not, or not only, at `path`.
+    /// A second key file, read in addition to `path`.
     inner: Option<PathBuf>,
     keys: RwLock<Vec<Key>>,
 }
 
-/// A key and what it is called.
 #[derive(Clone, PartialEq, Eq)]
 struct Key {
     id: String,
     bytes: [u8; KEY_BYTES],
 }
 
-/// Keys stay out.
+/// Omits the keys.
 impl fmt::Debug for Vault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Vault").field("path", &self.path).finish_non_exhaustive()
@@ -70,17 +68,17 @@ impl Key {
 }
 
 impl Vault {
-    /// With the keys of this file, once they are [loaded](Vault::load).
+    /// A keyring for the key file at `path`. It is empty until [loaded](Self::load).
     pub fn at(path: PathBuf) -> Vault {
         Vault { path, inner: None, keys: RwLock::default() }
     }
 
-    /// Besides, those of `inner`, when that is another file.
+    /// Also reads keys from `inner`, if that is a different file.
     pub fn or_at(self, inner: PathBuf) -> Vault {
         Vault { inner: Some(inner).filter(|inner| *inner != self.path), ..self }
     }
 
-    /// Read the files; false when there is none.
+    /// Reads the key files. Returns false if there is no key.
     pub fn load(&self) -> Result<bool> {
         let mut found = read(&self.path)?;
         if let Some(inner) = &self.inner {
@@ -93,7 +91,7 @@ impl Vault {
         Ok(some)
     }
 
-    /// Make a key, durably, for a cluster that has none.
+    /// Creates a key and writes it durably, for a cluster that has none.
     pub fn create(&self) -> Result<()> {
         let mut bytes = [0; KEY_BYTES];
         SystemRandom::new()
@@ -120,7 +118,7 @@ impl Vault {
         Ok(())
     }
 
-    /// Where the missing key comes from.
+    /// Instructions for obtaining a missing key.
     pub fn advice(&self) -> String {
         format!(
             "copy {} from a frontend that has it (mode 600, owned by the user of the process), or append its lines if \
@@ -129,12 +127,12 @@ impl Vault {
         )
     }
 
-    /// Whether there is a key to seal with.
+    /// Whether there is a key to encrypt with.
     pub fn is_ready(&self) -> bool {
         !self.keys.read().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
-    /// The properties with every secret sealed. Empty values stay: they remove a property.
+    /// The properties with every secret encrypted. Empty values are kept as is, because they remove a property.
     pub fn seal(&self, properties: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
         let sealed = |(name, value): (&String, &String)| {
             let value = if is_plain_secret(name, value) { self.sealed(name, value)? } else { value.clone() };
@@ -143,7 +141,7 @@ impl Vault {
         properties.iter().map(sealed).collect()
     }
 
-    /// The properties as they were given.
+    /// The properties with every secret decrypted.
     pub fn open(&self, properties: &BTreeMap<String, String>) -> Result<BTreeMap<String, String>> {
         let opened = |(name, value): (&String, &String)| {
             let value = match value.strip_prefix(SEALED).filter(|_| is_secret_key(name)) {
@@ -155,7 +153,7 @@ impl Vault {
         properties.iter().map(opened).collect()
     }
 
-    /// Whether one of the properties is sealed with a key that is not here.
+    /// Whether any property is encrypted with a key that this keyring lacks.
     pub fn lacks_key_of(&self, properties: &BTreeMap<String, String>) -> bool {
         let keys = self.keys.read().unwrap_or_else(PoisonError::into_inner);
         let sealed = properties.iter().filter(|(name, _)| is_secret_key(name)).filter_map(|(_, value)| id_of(value));
@@ -208,7 +206,7 @@ fn id_of(value: &str) -> Option<&str> {
     value.strip_prefix(SEALED)?.split_once(':').map(|(id, _)| id)
 }
 
-/// Nonce and sealed bytes, bound to `about`.
+/// Encrypts `plain` with `about` as associated data. Returns the nonce followed by the ciphertext.
 fn seal_bytes(key: &[u8; KEY_BYTES], about: &[u8], plain: &[u8]) -> Result<Vec<u8>> {
     let mut nonce = [0; NONCE_LEN];
     SystemRandom::new()
@@ -222,7 +220,7 @@ fn seal_bytes(key: &[u8; KEY_BYTES], about: &[u8], plain: &[u8]) -> Result<Vec<u
     Ok([&nonce[..], &sealed].concat())
 }
 
-/// What [`seal_bytes`] sealed; `None` when it is not that, or the key or `about` is another.
+/// Decrypts the output of [`seal_bytes`]; `None` if it is malformed or the key or `about` differs.
 fn open_bytes(key: &[u8; KEY_BYTES], about: &[u8], sealed: Vec<u8>) -> Option<Vec<u8>> {
     let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>()?;
     let mut rest = rest.to_vec();
@@ -231,7 +229,7 @@ fn open_bytes(key: &[u8; KEY_BYTES], about: &[u8], sealed: Vec<u8>) -> Option<Ve
     Some(plain.to_vec())
 }
 
-/// The keys of a file; none when there is no file.
+/// Reads the keys in a file; empty if the file does not exist.
 fn read(path: &Path) -> Result<Vec<Key>> {
     let shown = path.display();
     let seen = match std::fs::metadata(path) {
@@ -244,7 +242,7 @@ fn read(path: &Path) -> Result<Vec<Key>> {
     }
     let text = std::fs::read_to_string(path).context(|| format!("metadata key {shown}")).map_err(|error| {
         match error.kind() {
-            // Trying again changes nothing.
+            // Retrying would not help.
             ErrorKind::Denied => {
                 let advice = "it must belong to the user that this process runs as";
                 Error::invalid(format!("{}; {advice}: chown coffer: {shown}", error.message()))
@@ -341,7 +339,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [outside, inner] = ["etc/metadata.key", "metadata.key"].map(|name| dir.path().join(name));
         let vault = || Vault::at(outside.clone()).or_at(inner.clone());
-        // Nobody made one, and the process may not write outside.
+        // The operator provided no key, and the process cannot write outside the metadata directory.
         let first = vault();
         assert!(!first.load().unwrap());
         first.create().unwrap();
@@ -349,14 +347,14 @@ mod tests {
         let sealed = first.seal(&properties(&[("token", "hunter2")])).unwrap();
         let again = vault();
         assert!(again.load().unwrap() && !again.lacks_key_of(&sealed));
-        // The operator makes another one where it belongs: it seals, both open.
+        // The operator adds a key at the configured path. The new key encrypts, and both decrypt.
         std::fs::create_dir(dir.path().join("etc")).unwrap();
         Vault::at(outside.clone()).create().unwrap();
         let both = vault();
         assert!(both.load().unwrap() && !both.lacks_key_of(&sealed));
         let new = both.seal(&properties(&[("token", "hunter3")])).unwrap();
         assert!(first.lacks_key_of(&new));
-        // Or moves it.
+        // Alternatively, the operator moves the old key there.
         std::fs::rename(&inner, &outside).unwrap();
         let moved = vault();
         assert!(moved.load().unwrap() && !moved.lacks_key_of(&sealed) && moved.lacks_key_of(&new));

@@ -1,5 +1,5 @@
-//! The cluster as the leader sees it: backend and broker status, task dispatch, replica repair and decommission. Also holds the
-//! frontend configuration and the keyring that encrypts repository credentials.
+//! The cluster as the leader sees it: backend and broker status, task dispatch, replica repair and decommission. Also
+//! holds the frontend configuration and the keyring that encrypts repository credentials.
 
 pub mod backends;
 mod compat;

@@ -1,7 +1,7 @@
-//! The encryption and Object Lock properties of a repository in the catalog. No storage or broker ever sees them.
+//! The encryption and Object Lock properties of a repository in the catalog. They are never sent to a store or broker.
 //!
-//! The catalog holds the master key, sealed like every secret, and not the passphrase. So Argon2 runs only in CREATE and ALTER
-//! REPOSITORY, and a passphrase change needs no second commit point.
+//! The catalog holds the master key, encrypted like every secret, and not the passphrase. So Argon2 runs only in CREATE
+//! and ALTER REPOSITORY, and a passphrase change needs no second commit point.
 
 use coffer_proto::v1::StorageSpec;
 use coffer_repo::{Credential, MasterKey, ObjectLock};
@@ -13,15 +13,15 @@ use std::sync::Arc;
 
 /// The master key in hex. Only the catalog has it; statements can neither set nor show it.
 pub const MASTER_KEY: &str = "encryption.key.master";
-/// Marks an encrypted repository. It is no secret, so it stays in a definition that was restored without its secrets.
+/// Marks an encrypted repository. It is not a secret, so it survives when a definition is restored without secrets.
 pub const CIPHER: &str = "encryption.cipher";
-/// Given in statements and never stored.
+/// The passphrase property. It is given in statements and never stored.
 pub const PASSPHRASE: &str = "encryption.passphrase";
-/// Given in statements. The path is kept only for SHOW CREATE REPOSITORY.
+/// The key file property, given in statements. The path is kept only for SHOW CREATE REPOSITORY.
 pub const KEY_FILE: &str = "encryption.key_file";
 /// How long each new snapshot is locked.
 pub const LOCK_RETENTION: &str = "object_lock.retention";
-/// `governance` or `compliance`.
+/// The Object Lock mode: `governance` or `compliance`.
 pub const LOCK_MODE: &str = "object_lock.mode";
 /// The longest retention that S3 accepts.
 const MAX_RETENTION_DAYS: u64 = 36_500;
@@ -56,14 +56,14 @@ pub(crate) fn with_properties(spec: StorageSpec, properties: Properties) -> Resu
     })
 }
 
-/// The store of a description from `Backends::storage`, and the credential that opens the repository in it.
+/// Opens the store for a spec from `Backends::storage`, and returns it with the repository's credential.
 pub async fn connect(spec: &StorageSpec, access: &LocalAccess) -> Result<(Arc<dyn Store>, Credential)> {
     let (spec, key) = keyed::split(spec);
     let credential = key.map_or(Ok(Credential::None), |key| Credential::master_key(&key))?;
     Ok((coffer_store::open_aside(&spec, access).await?, credential))
 }
 
-/// The lock that new snapshots get.
+/// The Object Lock settings for new snapshots, if any.
 pub fn object_lock(properties: &Properties) -> Result<Option<ObjectLock>> {
     let find = |name: &str| properties.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
     let mode = match find(LOCK_MODE) {
@@ -81,7 +81,7 @@ pub fn object_lock(properties: &Properties) -> Result<Option<ObjectLock>> {
     }
 }
 
-/// The unit is required: a lock that is too long by mistake cannot be shortened.
+/// Parses a retention period. The unit is required, because a lock that is too long by mistake cannot be shortened.
 fn period_ms(text: &str) -> Result<u64> {
     let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
     let seconds = units

@@ -1,8 +1,8 @@
 //! Opens the repositories of the catalog, for statements and for jobs.
 //!
-//! A statement never hangs on a storage: calls through a broker end after [`Timeouts::broker_call_ms`] with the cause that the broker
-//! met, and everything together after [`Timeouts::repository_ms`]. Errors name the repository, its location and endpoint, and
-//! the broker.
+//! A statement never hangs on storage: each broker call fails after [`Timeouts::broker_call_ms`] with the broker's own
+//! error, and the whole operation after [`Timeouts::repository_ms`]. Errors name the repository, its location and
+//! endpoint, and the broker.
 
 use crate::backends::Backends;
 use crate::config::Config;
@@ -19,9 +19,9 @@ use coffer_store::{LocalAccess, Store};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// The MySQL number of errors without a number of their own.
+/// The generic MySQL error number.
 const COMMON_ERROR: u16 = 1105;
-/// Properties that say where a storage answers.
+/// Properties that identify the storage endpoint.
 const ENDPOINTS: [&str; 6] =
     ["s3.endpoint", "AWS_ENDPOINT", "bos_endpoint", "aws.s3.endpoint", "fs.defaultFS", "s3.region"];
 
@@ -32,7 +32,8 @@ pub enum Purpose<'a> {
     Statement,
     /// A job reads. A missing repository is a transient error, so the job waits until its timeout.
     Read(JobTask<'a>),
-    /// A job writes its lease or its meta. Every write checks that the repository exists, so the job's handle is reused unchecked.
+    /// A job writes its lease or `__meta`. Every write checks that the repository exists, so the job's handle is reused
+    /// without a check.
     Write(JobTask<'a>),
     /// A job commits its snapshot. The job's handle is reused after a check that the repository exists.
     Commit(JobTask<'a>),
@@ -96,7 +97,7 @@ impl<'a> Repositories<'a> {
             if let Err(error) = open.store_info().await {
                 tracing::warn!(repository = %record.name, %error, "cannot rewrite the missing __repo_info");
             }
-            // A repository that an earlier release locked has no such record yet.
+            // A repository on which an earlier release used Object Lock has no record of that yet.
             if let Err(error) = open.record_object_lock().await {
                 tracing::warn!(repository = %record.name, %error, "cannot record the use of Object Lock");
             }
@@ -104,14 +105,15 @@ impl<'a> Repositories<'a> {
         Ok(open)
     }
 
-    /// The storage of a repository, which need not exist yet, and the credential that the catalog has for it.
+    /// Returns the store of a repository, which need not exist yet, and its credential from the catalog.
     pub async fn connect(self, record: &Repository, purpose: Purpose<'_>) -> Result<(Arc<dyn Store>, Credential)> {
         let turn = purpose.task().map_or(0, |task| u64::from(task.turn));
         let spec = self.meta.view(|state| self.backends.storage(state, record, (&self.config.host, turn)))?;
         let mut spec = match purpose.task() {
             None => StorageSpec { patience_ms: Timeouts::current().broker_call_ms, ..spec },
             Some(task) => {
-                // A leader that was frozen must not write by what it remembers; brokers refuse it when it freezes after this.
+                // Confirm leadership, so that a stale leader does not write. Brokers fence one that becomes stale
+                // later.
                 self.meta.barrier().await?;
                 StorageSpec { job_id: task.job.0, task_id: task.name.to_owned(), ..spec }
             }
@@ -131,12 +133,12 @@ impl<'a> Purpose<'a> {
     }
 }
 
-/// A statement must not hang on a storage that does not answer; out of time it says what the last try met.
+/// Runs `work` with the repository timeout. A timeout error includes the cause of the last failed attempt.
 pub async fn within<T>(what: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
     within_more(what, Duration::ZERO, work).await
 }
 
-/// The same for work that may take so much longer.
+/// Like [`within`], with the timeout extended by `more`.
 pub async fn within_more<T>(what: &str, more: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
     let limit = Duration::from_millis(Timeouts::current().repository_ms).saturating_add(more);
     let late = || {
@@ -149,12 +151,13 @@ pub async fn within_more<T>(what: &str, more: Duration, work: impl Future<Output
     retry::within(limit, late, work).await.map_err(numbered)
 }
 
-/// Gives a storage error the generic number, so that a denied request is not reported as a missing privilege.
+/// Gives a storage error the generic MySQL error number, so that a denied request is not reported as a missing
+/// privilege.
 pub fn numbered(error: Error) -> Error {
     if error.number() == 0 { error.numbered(COMMON_ERROR) } else { error }
 }
 
-/// A repository as errors name it: `repository r (s3://b/p at http://host:9000 through broker b)`.
+/// Describes a repository for error messages: `repository r (s3://b/p at http://host:9000 through broker b)`.
 pub fn target(repository: &Repository) -> String {
     let endpoint = ENDPOINTS.iter().find_map(|key| repository.properties.get(*key));
     let at = endpoint.map(|endpoint| format!(" at {endpoint}")).unwrap_or_default();

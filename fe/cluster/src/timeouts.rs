@@ -3,7 +3,7 @@
 use coffer_stdx::{Error, Result};
 use std::sync::LazyLock;
 
-/// The largest value of any timeout. After this long a job gives up on a backend, so it must have moved its work by then.
+/// The maximum of any timeout. A job gives up on a backend after this long, so it must have moved the work by then.
 const MAX_MS: u32 = 120_000;
 
 static FROM_ENVIRONMENT: LazyLock<Result<Timeouts>> =

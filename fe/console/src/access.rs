@@ -20,9 +20,9 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; i
                       form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 /// Marks the script's refreshes, which must not consume a notice.
 const REFRESH_HEADER: &str = "x-coffer-refresh";
-/// The pages that a login can lead to, each with a cheap statement that needs the same privilege.
+/// Candidate landing pages after login, each with a cheap statement that needs the same privilege.
 const FIRST_PAGES: [(&str, &str); 2] = [("/", "SHOW BACKUP SCHEDULES"), ("/nodes", "SHOW FRONTENDS")];
-/// How long a login waits for each of those statements, which may be waiting for a leader.
+/// Timeout for each probe statement of [`FIRST_PAGES`], which may be waiting for a leader.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -38,7 +38,7 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
     }
 }
 
-/// Wraps every route of the console.
+/// Middleware for every console route: rejects cross-origin POSTs and adds the security headers.
 pub(crate) async fn protect(request: Request, next: Next) -> Response {
     let forged = request.method() == Method::POST && is_cross_origin(request.headers());
     let mut response = if forged { refuse_form() } else { next.run(request).await };
@@ -127,7 +127,7 @@ pub(crate) async fn login_form() -> Response {
     login_page("", None)
 }
 
-/// The first page that is not denied to the account. If all are, the overview names the missing privilege.
+/// The first page that the account may view. Falls back to the overview, which names the missing privilege.
 async fn first_page(console: &Console, who: &Identity) -> &'static str {
     for (path, probe) in FIRST_PAGES {
         match tokio::time::timeout(PROBE_TIMEOUT, console.cluster.read(who, probe)).await {

@@ -1,4 +1,4 @@
-//! Buttons that run one statement and lead to the page that shows its effect.
+//! Handlers for buttons that run one statement and redirect to the page that shows its effect.
 
 use crate::console::Visit;
 use crate::sessions::Notice;
@@ -6,10 +6,10 @@ use crate::sql;
 use axum::response::{IntoResponse, Redirect, Response};
 use coffer_stdx::Result;
 
-/// Characters of a statement that its notice repeats.
+/// Maximum characters of a statement quoted in its notice.
 const MAX_SHOWN_CHARS: usize = 300;
 
-/// Runs the statement and redirects with a notice. The caller shows an error.
+/// Runs the statement and redirects with a notice. Errors are left to the caller to display.
 pub(crate) async fn submit(visit: &Visit, statement: Result<String>, to: &str) -> Result<Response> {
     let statement = statement?;
     let warnings = visit.execute(&statement).await?.warnings;

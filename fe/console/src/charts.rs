@@ -4,9 +4,9 @@ use crate::format;
 use crate::snapshots::Snapshot;
 use maud::{Markup, html};
 
-/// Columns of the timeline.
+/// Number of columns in the timeline.
 const BINS: usize = 100;
-/// A chart with few bars is as wide as this many, so that they stay narrow.
+/// Minimum number of bar slots in a chart, so that a few bars stay narrow.
 const MIN_BARS: usize = 20;
 const HEIGHT: f64 = 100.0;
 

@@ -1,4 +1,4 @@
-//! What the console needs from a frontend.
+//! The interface through which the console reaches a frontend.
 
 use async_trait::async_trait;
 use coffer_stdx::Result;
@@ -17,13 +17,13 @@ pub struct Identity {
 /// The result of a statement.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// Its rows, if any.
+    /// The result rows, if any.
     pub table: Table,
     /// What SHOW WARNINGS would list.
     pub warnings: Vec<String>,
 }
 
-/// Logins and statements.
+/// Authenticates users and runs statements for the console.
 #[async_trait]
 pub trait Cluster: Send + Sync + 'static {
     /// Checks a password.
@@ -44,7 +44,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// `None` is NULL.
+    /// Creates a result set. A `None` cell is NULL.
     pub fn new(columns: Vec<String>, rows: Vec<Vec<Option<String>>>) -> Table {
         Table { columns, rows }
     }
@@ -69,13 +69,14 @@ pub(crate) struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// Empty for NULL, and for a column that an older leader lacks.
+    /// A cell's text. Empty for NULL, and for a column that an older leader lacks.
     pub(crate) fn get(self, column: &str) -> &'a str {
         let at = self.columns.iter().position(|name| name == column);
         at.and_then(|at| self.cells.get(at)?.as_deref()).unwrap_or_default()
     }
 
-    /// For times and messages, where some statements print a missing value as the text `NULL`.
+    /// A cell's text, or `None` if it is empty or the text `NULL`, which some statements print for missing times and
+    /// messages.
     pub(crate) fn optional(self, column: &str) -> Option<&'a str> {
         Some(self.get(column)).filter(|cell| !cell.is_empty() && *cell != "NULL")
     }

@@ -1,4 +1,4 @@
-//! The state that all requests share, and one request of a logged-in account.
+//! State shared by all requests, and the context of one authenticated request.
 
 use crate::cluster::{Cluster, Identity, Outcome, Table};
 use crate::fields::Fields;
@@ -10,14 +10,14 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Repositories whose listing is kept for paging.
+/// Maximum repositories whose snapshot listing is cached for paging.
 const MAX_LISTINGS: usize = 4;
 const LISTING_LIFETIME: Duration = Duration::from_secs(300);
 
 /// How the frontend's HTTP listener is set up.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
-    /// Part of the cookie's name, because browsers share cookies between the ports of a host.
+    /// The listener's port. It is part of the cookie's name, because browsers share cookies between a host's ports.
     pub port: u16,
     /// Whether cookies are restricted to HTTPS.
     pub https: bool,
@@ -66,7 +66,7 @@ impl Visit {
         self.console.cluster.read(&self.who, sql).await
     }
 
-    /// Runs in a task of its own, so that the statement ends and is audited even if the browser disconnects.
+    /// Runs a statement in its own task, so that it completes and is audited even if the browser disconnects.
     pub(crate) async fn execute(&self, sql: &str) -> Result<Outcome> {
         let (cluster, who, sql) = (Arc::clone(&self.console.cluster), self.who.clone(), sql.to_owned());
         let ended = tokio::spawn(async move { cluster.execute(&who, &sql).await }).await;

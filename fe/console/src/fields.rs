@@ -11,7 +11,7 @@ impl Fields {
         Fields(form_urlencoded::parse(encoded).into_owned().collect())
     }
 
-    /// The first value; empty if there is none.
+    /// The first value of the field `name`, or empty if there is none.
     pub(crate) fn get(&self, name: &str) -> &str {
         self.iter().find(|(key, _)| *key == name).map_or("", |(_, value)| value)
     }
@@ -27,7 +27,7 @@ impl Fields {
     }
 }
 
-/// A link within the console. Names travel in the query, where every character is allowed.
+/// Builds a link within the console. Object names go in the query string, which allows any character.
 pub(crate) fn url(path: &str, query: &[(&str, &str)]) -> String {
     format!("{path}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish())
 }

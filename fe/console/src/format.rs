@@ -1,4 +1,4 @@
-//! Sizes, durations and times for people.
+//! Human-readable sizes, durations and times.
 
 use chrono::{DateTime, NaiveDateTime};
 
@@ -22,7 +22,7 @@ pub(crate) fn duration(seconds: u64) -> String {
     }
 }
 
-/// `3 snapshots`, `1 snapshot`.
+/// A number with its pluralized noun: `3 snapshots`, `1 snapshot`.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
@@ -36,7 +36,7 @@ pub(crate) fn time(seconds: i64) -> String {
     DateTime::from_timestamp(seconds, 0).map(|time| time.format("%Y-%m-%d %H:%M:%S").to_string()).unwrap_or_default()
 }
 
-/// A label that tells when and how a backup was started.
+/// The default label of a manual backup, which includes its start time.
 pub(crate) fn default_label(now_ms: u64) -> String {
     let now = DateTime::from_timestamp_millis(now_ms.cast_signed()).unwrap_or_default();
     now.format("manual_%Y%m%d_%H%M%S").to_string()

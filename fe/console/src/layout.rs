@@ -7,7 +7,6 @@ use axum::response::{Html, IntoResponse, Redirect, Response};
 use coffer_stdx::{Error, ErrorKind, Result};
 use maud::{DOCTYPE, Markup, html};
 
-/// Rows per page.
 pub(crate) const PAGE_ROWS: usize = 50;
 /// The MySQL error number of a statement whose user has been dropped.
 const ACCOUNT_IS_GONE: u16 = 1045;
@@ -38,12 +37,12 @@ pub(crate) struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// The page with its content, or with the error in its place.
+    /// Renders the page with its content, or with the error instead.
     pub(crate) fn render(self, visit: &Visit, content: Result<Markup>) -> Response {
         self.render_form(visit, content, None)
     }
 
-    /// Like [`Page::render`], below the reason why the form was refused.
+    /// Like [`Page::render`], with the reason why a form was rejected shown above the content.
     pub(crate) fn render_form(self, visit: &Visit, content: Result<Markup>, refusal: Option<&Error>) -> Response {
         let error = refusal.or(content.as_ref().err());
         if error.is_some_and(|error| error.number() == ACCOUNT_IS_GONE) {
@@ -124,7 +123,7 @@ pub(crate) fn form(visit: &Visit, action: &str, hidden: &[(&str, &str)], content
     }
 }
 
-/// A form of one button. `subject` completes its accessible name, by which it also keeps the focus across refreshes.
+/// A form with one button. `subject` completes the accessible name, which also restores focus after a refresh.
 pub(crate) fn button(visit: &Visit, action: &str, hidden: &[(&str, &str)], text: &str, subject: &str) -> Markup {
     form(visit, action, hidden, html! { button aria-label={ (text) ": " (subject) } { (text) } })
 }
@@ -154,7 +153,7 @@ pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
     html! { span.badge.(tone.class()) { (text) } }
 }
 
-/// On a narrow screen each row becomes a card, with the headings as labels.
+/// Renders a table. On a narrow screen each row becomes a card, with the headings as labels.
 pub(crate) fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [Markup; N]>) -> Markup {
     html! {
         table {
@@ -173,7 +172,7 @@ pub(crate) fn time(cell: Option<&str>, absent: &str) -> Markup {
     html! { @if let Some(time) = cell { time { (time) } } @else { span.muted { (absent) } } }
 }
 
-/// An empty state, with the statement that fills it.
+/// Placeholder for an empty list, with an example statement that creates an entry.
 pub(crate) fn empty(text: &str, statement: &str) -> Markup {
     html! { div.empty { p { (text) } pre { (statement) } } }
 }

@@ -1,4 +1,4 @@
-//! The console's paths.
+//! The console's HTTP routes.
 
 use crate::cluster::Cluster;
 use crate::console::{Console, Options};
@@ -11,7 +11,7 @@ use axum::middleware::from_fn;
 use axum::routing::{MethodRouter, get, post};
 use std::sync::Arc;
 
-/// A restore form with 10,000 tables fits.
+/// Maximum form size, enough for a restore of 10,000 tables.
 const MAX_FORM_BYTES: usize = 2 << 20;
 const MAX_LOGIN_BYTES: usize = 16 << 10;
 

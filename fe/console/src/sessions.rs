@@ -4,9 +4,9 @@ use crate::cluster::Identity;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// A session ends this long after its login.
+/// Session lifetime, counted from login.
 const LIFETIME: Duration = Duration::from_secs(12 * 3_600);
-/// Beyond these, a login ends the oldest session of the same user, or else the oldest of all.
+/// Session limits. At a limit, a login evicts the same user's oldest session, or else the oldest overall.
 const MAX_PER_USER: usize = 32;
 const MAX_SESSIONS: usize = 4_096;
 
@@ -21,23 +21,23 @@ pub(crate) struct Notice {
 #[derive(Debug, Clone)]
 pub(crate) struct Session {
     pub(crate) who: Identity,
-    /// Every form must send it back.
+    /// The CSRF token, which every form must send back.
     pub(crate) csrf: String,
     pub(crate) notice: Option<Notice>,
     created: Instant,
 }
 
-/// By the hash of their token, so that the time of a lookup reveals nothing about tokens.
+/// Sessions keyed by the hash of their token, so that lookup timing reveals nothing about tokens.
 #[derive(Debug, Default)]
 pub(crate) struct Sessions(HashMap<blake3::Hash, Session>);
 
-/// 244 bits from the operating system's generator.
+/// A token with 244 random bits from the operating system's generator.
 fn random_token() -> String {
     format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
 }
 
 impl Sessions {
-    /// Returns the token for the cookie.
+    /// Opens a session and returns the token for its cookie.
     pub(crate) fn open(&mut self, who: Identity, now: Instant) -> String {
         self.0.retain(|_, session| now < session.created + LIFETIME);
         let own = || self.0.iter().filter(|(_, session)| session.who.user == who.user);

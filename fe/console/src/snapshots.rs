@@ -23,7 +23,7 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// It is being written or deleted, or was interrupted.
+    /// Whether the snapshot is being written or deleted, or was interrupted.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.status == INCOMPLETE
     }
@@ -33,7 +33,7 @@ impl Snapshot {
     }
 }
 
-/// Newest first. A label with several timestamps has one line for each in its cells.
+/// Parses the snapshots, newest first. A label with several timestamps has one line per timestamp in each cell.
 pub(crate) fn parse(table: &Table) -> Vec<Snapshot> {
     let mut all = Vec::new();
     for row in table.rows() {

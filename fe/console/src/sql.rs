@@ -5,7 +5,7 @@ use coffer_mysql::{quote, quote_identifier as name};
 use coffer_stdx::{Error, Result};
 use std::collections::HashMap;
 
-/// Followed by a table's name, the field with its target name.
+/// Prefix of the form field that holds a table's target name. The table's name follows it.
 pub(crate) const TARGET_PREFIX: &str = "as:";
 
 pub(crate) fn snapshots(repository: &str) -> String {
@@ -17,7 +17,7 @@ pub(crate) fn snapshot(fields: &Fields) -> Result<String> {
     Ok(format!("{} WHERE SNAPSHOT = {label} AND TIMESTAMP = {timestamp}", snapshots(fields.required("repository")?)))
 }
 
-/// `kind` is BACKUP or RESTORE.
+/// The statement that lists a database's jobs. `kind` is BACKUP or RESTORE.
 pub(crate) fn jobs(kind: &str, database: &str) -> String {
     format!("SHOW {kind} FROM {}", name(database))
 }
@@ -47,7 +47,7 @@ pub(crate) fn verify(fields: &Fields) -> Result<String> {
     Ok(format!("VERIFY {subject} PROPERTIES ('mode' = {mode})"))
 }
 
-/// Names the job, so that a stale page cannot cancel the one that runs now.
+/// The CANCEL statement. It names the job, so that a stale page cannot cancel a newer one.
 pub(crate) fn cancel(fields: &Fields) -> Result<String> {
     match fields.get("kind") {
         kind @ ("BACKUP" | "RESTORE") => {

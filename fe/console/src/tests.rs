@@ -1,4 +1,4 @@
-//! The routes, against a cluster that answers from fixed tables.
+//! Tests of the routes against a mock cluster with fixed result tables.
 
 use crate::{Cluster, Identity, Options, Outcome, Table, router};
 use async_trait::async_trait;
@@ -12,12 +12,12 @@ use std::sync::{Arc, Mutex};
 use tower::ServiceExt;
 
 const HOSTILE: &str = "<script>x</script>\"'`";
-/// The account that has only the NODE privilege.
+/// An account with only the NODE privilege.
 const NODE_USER: &str = "operator";
 
 #[derive(Default)]
 struct Fake {
-    /// By the beginning of the statement; the last match wins.
+    /// Results by statement prefix. The last match wins.
     tables: Mutex<Vec<(&'static str, Table)>>,
     read: Mutex<Vec<String>>,
     executed: Mutex<Vec<String>>,

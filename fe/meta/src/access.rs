@@ -1,24 +1,24 @@
-//! Questions about accounts asked of the state.
+//! Account and privilege lookups on the state.
 
 use crate::account::{AccountName, Grantee, ROOT, Rights, User, Who, best_match, built_in_role};
 use crate::error::{Error, ErrorKind, Result, account_failed, login_denied};
 use crate::state::State;
 
 impl State {
-    /// The account that somebody logged in as; without one in `who`, the best match.
+    /// The account that `who` logged in as, or the best match if `who.account` is `None`.
     pub fn account<'a>(&'a self, who: &Who) -> Option<(&'a str, &'a User)> {
         let Some(key) = who.key() else { return best_match(&self.users, &who.user, &who.host) };
         let (key, user) = self.users.get_key_value(key)?;
         (who.account == Some(user.ticket(key))).then_some((key, user))
     }
 
-    /// Everything that somebody holds now; an account that was dropped meanwhile is refused.
+    /// The current privileges of `who`. Fails if the account has been dropped.
     pub fn rights(&self, who: &Who) -> Result<Rights<'_>> {
         let (key, user) = self.account(who).ok_or_else(|| login_denied(&who.user, &who.host, true))?;
         Ok(Rights::of(user, key == ROOT, &self.roles))
     }
 
-    /// Everything that an account or a role holds, or error 1396.
+    /// All privileges of an account or role; fails with error 1396 if it does not exist.
     pub fn rights_of(&self, grantee: &Grantee, operation: &str) -> Result<Rights<'_>> {
         match grantee {
             Grantee::User(name) => Ok(Rights::of(self.known_user(name, operation)?, name.is_root(), &self.roles)),

@@ -1,4 +1,4 @@
-//! Every way the replicated state may change. Times are put in by the leader; ids are taken by `apply` from
+//! All commands that change the replicated state. The leader fills in times. `apply` allocates ids from
 //! [`State::next_id`](crate::state::State::next_id), in an order that depends only on the command.
 
 #![allow(missing_docs, reason = "fields are named after the catalog objects they become")]
@@ -29,14 +29,14 @@ pub use account::AccountChange;
 pub use protection::{GlobalRestore, RestoredSchedule, VerifyChange};
 pub use recovery::{LedgerChange, RollForward, Settlement};
 
-/// A change.
+/// A change to the replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first entry of a new cluster: id and the users root and admin.
+    /// The first entry of a new cluster. Sets the cluster id and creates the users root and admin.
     Bootstrap {
         cluster_id: String,
     },
-    /// All frontends know these rules; they hold from here on, see [`rules`](crate::feature_version).
+    /// Activates a [feature version](crate::feature_version) that all frontends support.
     UseRules {
         rules: u32,
     },
@@ -50,7 +50,7 @@ pub enum Command {
         db: DbId,
     },
     CreateTable(NewTable),
-    /// Pinned versions of running backups stay readable: backends keep the tablets that jobs claim.
+    /// Drops a table. Running backups can still read their pinned versions, because backends keep claimed tablets.
     DropTable {
         db: DbId,
         table: TableId,
@@ -75,7 +75,7 @@ pub enum Command {
     DropBackends {
         backends: Vec<BackendId>,
     },
-    /// Replicas leave backends that are to leave.
+    /// A step in decommissioning a backend or replacing its replicas.
     Drain(DrainChange),
     AddBrokers {
         name: String,
@@ -86,7 +86,7 @@ pub enum Command {
         name: String,
         addresses: Vec<String>,
     },
-    /// The first frontend of a cluster writes itself down.
+    /// Registers the first frontend of a cluster, at its own request.
     AdoptFrontend {
         id: u64,
         host: String,
@@ -98,7 +98,7 @@ pub enum Command {
         observer: bool,
         now_ms: u64,
     },
-    /// A process took the id; answers it again only to the same token.
+    /// A process claims a frontend id. A repeated claim succeeds only with the same token.
     JoinFrontend {
         id: u64,
         token: String,
@@ -107,7 +107,7 @@ pub enum Command {
     DropFrontends {
         ids: Vec<u64>,
     },
-    /// A change on behalf of a statement that may be sent again: done once, answered alike each time.
+    /// Wraps the command of a statement that may be retried. It is applied once, and retries get the same outcome.
     Once {
         request: String,
         now_ms: u64,
@@ -115,19 +115,20 @@ pub enum Command {
     },
     CreateRepository(NewRepository),
     AlterRepository(AlteredRepository),
-    /// How fast bytes may pass brokers of a name; no address: all that it has now.
+    /// Sets rate limits for brokers of a group. An empty address list means all its current brokers.
     AlterBrokers {
         name: String,
         addresses: Vec<String>,
         limits: RateChange,
     },
-    /// Refused (Conflict) while a job uses it, and while a cancelled one is cleaned up, unless `leave` is set.
+    /// Refused (Conflict) while a job uses the repository and, unless `leave` is set, while a cancelled job is cleaned
+    /// up.
     DropRepository {
         repository: RepositoryId,
         #[serde(default)]
         leave: bool,
     },
-    /// Accounts, roles and what they hold.
+    /// A change to accounts, roles or their privileges.
     Account(AccountChange),
     SetUser {
         name: String,
@@ -140,19 +141,19 @@ pub enum Command {
         now_ms: u64,
         deadline_ms: u64,
     },
-    /// `partitions`: touched ones; each gets the next version. None at all (an empty load): VISIBLE at once.
-    /// `tablets` (those that got rows) and a new id as `sequence` are kept in the transaction.
+    /// Commits a load. Each of `partitions` gets its next version; with none (an empty load) it is VISIBLE at once. The
+    /// transaction stores `tablets`, which received rows, and a new id as its `sequence`.
     CommitTransaction {
         transaction: TransactionId,
         partitions: Vec<PartitionId>,
         rows: u64,
         tablets: Vec<TabletId>,
-        /// Backends that the load went on without.
+        /// Backends excluded from the load.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         missed: Vec<BackendId>,
         now_ms: u64,
     },
-    /// The first half of a commit: what the commit needs is kept, which then takes it from here. Repeated it changes nothing.
+    /// Phase one of a two-phase commit: stores the values that the commit will use. Idempotent.
     PrecommitTransaction {
         transaction: TransactionId,
         partitions: Vec<PartitionId>,
@@ -161,15 +162,15 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         missed: Vec<BackendId>,
         now_ms: u64,
-        /// Until when it must be committed.
+        /// The commit deadline.
         deadline_ms: u64,
     },
-    /// A DELETE: each partition gets a version under which older rows that match are gone.
+    /// Commits a DELETE: each partition gets a version that hides the matching older rows.
     CommitDelete {
         transaction: TransactionId,
         partitions: Vec<PartitionId>,
         predicate: coffer_table::Predicate,
-        /// `changes` and `changed_ms` of the columns that the conditions were written for.
+        /// `changes` and `changed_ms` of the schema that the predicate was written for.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         seen: Option<(u32, u64)>,
         now_ms: u64,
@@ -189,20 +190,21 @@ pub enum Command {
         transaction: TransactionId,
         job: Box<BrokerLoadJob>,
     },
-    /// Forget ended transactions that ended before.
+    /// Removes the transactions that ended before `before_ms`.
     PurgeTransactions {
         before_ms: u64,
     },
-    /// Pins the visible version of every partition named, in this one entry.
+    /// Creates a backup job and atomically pins the visible version of every selected partition.
     CreateBackup(NewBackup),
-    /// `from` must be the current state's name, else Conflict: a late driver changes nothing.
+    /// Moves a backup to its next state. Refused (Conflict) unless `from` is the current state, which fences stale
+    /// drivers.
     AdvanceBackup {
         job: JobId,
         from: String,
         to: BackupState,
         counts: Option<Counts>,
         now_ms: u64,
-        /// Replicas that were passed over, in words; those that the job has among its warnings already stay once.
+        /// Warnings about skipped replicas. Those that the job already has are not added again.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         passed_over: Vec<String>,
     },
@@ -233,33 +235,33 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         bytes: Vec<crate::catalog::job::RestoredBytes>,
     },
-    /// Tablets that were downloaded are gone, with a disk for instance: from COMMIT back to DOWNLOADING, where only these tasks are
-    /// done.
+    /// Returns a restore from COMMIT to DOWNLOADING because downloaded tablets were lost, for example with a disk. Only
+    /// the tasks in `done` remain finished.
     DownloadAgain {
         job: JobId,
         done: Vec<u32>,
     },
-    /// How much of its timeout a job used up so far, under all leaders together. Less than is known changes nothing.
+    /// Records how much of its timeout a job has used under all leaders. A value below the recorded one is ignored.
     JobTime {
         job: JobId,
         used_ms: u64,
     },
-    /// Ends a job that is not over; the first cause stays.
+    /// Cancels an active job. Only the first cause is kept.
     CancelJob {
         job: JobId,
         error: JobError,
         now_ms: u64,
     },
-    /// Nothing is left of the job outside this state.
+    /// Records that a job's cleanup is complete.
     JobCleaned {
         job: JobId,
     },
-    /// When the repository of a cancelled backup is looked through again.
+    /// Schedules the follow-up sweep of a cancelled backup's repository.
     PlanSweep {
         job: JobId,
         sweep: Sweep,
     },
-    /// A cancelled backup is cleaned up once more: its time has come, or a backend came back that still held it.
+    /// Repeats a cancelled backup's cleanup: its sweep is due, or a backend that still held the job has returned.
     Sweep {
         job: JobId,
     },
@@ -278,14 +280,14 @@ pub enum Command {
         restore: Box<GlobalRestore>,
         now_ms: u64,
     },
-    /// What ALTER TABLE, RECOVER, views and the recycle bin change.
+    /// A change made by ALTER TABLE, RECOVER, view DDL or the recycle bin.
     Define(Definition),
-    /// Changes of several proposals that share one entry of the log: one after the other, each with an outcome of its own.
+    /// Several proposals batched into one log entry. They are applied in order, each with its own outcome.
     Group(Vec<Command>),
 }
 
 impl Command {
-    /// About how many bytes it takes in the log.
+    /// The command's approximate size in the log, in bytes.
     pub fn weight(&self) -> usize {
         const SMALL: usize = 1 << 10;
         const PER_TABLET: usize = 32;
@@ -310,7 +312,7 @@ impl Command {
                 Command::Drain(DrainChange::Swap { swaps, .. }) => 4 * PER_TABLET * swaps.len(),
                 Command::CommitTransaction { tablets, partitions, .. }
                 | Command::PrecommitTransaction { tablets, partitions, .. } => 16 * (tablets.len() + partitions.len()),
-                // Whole plans of jobs: these go alone.
+                // These carry whole job plans, so they are never batched.
                 Command::CreateRestore(_) | Command::AdvanceBackup { .. } => crate::limits::GROUP_BYTES,
                 _ => 0,
             }
@@ -332,7 +334,7 @@ pub enum ScheduleChange {
     /// Queue a run of each database.
     Run,
     Drop,
-    /// Move the cursor to the command's time and, with `fire`, queue a run of each database.
+    /// Move `cursor_ms` to the command's time and, with `fire`, queue a run for each database.
     Advance {
         revision: u64,
         fire: bool,
@@ -348,14 +350,14 @@ pub enum ScheduleChange {
         label: String,
         sequence: u64,
     },
-    /// A queued run was not submitted. It stays queued with `retry`. No error means that there was nothing to back up.
+    /// A queued run was not submitted. It stays queued if `retry` is set. No `error` means nothing to back up.
     NotStarted {
         database: String,
         ticket: u64,
         error: Option<String>,
         retry: bool,
     },
-    /// Retention ran for the successes with these sequence numbers, in ascending order. It stays pending with `retry`.
+    /// Retention ran for the successful runs with these ascending sequence numbers. It stays pending if `retry` is set.
     Retained {
         sequences: Vec<u64>,
         error: Option<String>,
@@ -364,66 +366,65 @@ pub enum ScheduleChange {
     Ledger(LedgerChange),
 }
 
-/// How a backend leaves, or is replaced: it is marked, its replicas are copied to others and exchanged in the catalog
-/// one by one, and it goes when nothing refers to it. Each of these is a change of its own, so that whoever leads next
-/// goes on from what the log says.
+/// A step in decommissioning or replacing a backend: mark it, swap its replicas for copies one by one, and remove it
+/// once nothing refers to it. Each step is a separate command, so a new leader can resume from the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DrainChange {
-    /// DECOMMISSION (`on`), or CANCEL DECOMMISSION. Refused when no backend would stay.
+    /// DECOMMISSION (`on`) or CANCEL DECOMMISSION. Refused if no backend would remain.
     Decommission {
-        /// Which.
+        /// The backends to mark or unmark.
         backends: Vec<BackendId>,
-        /// Whether they are to leave.
+        /// True to decommission, false to cancel.
         on: bool,
     },
-    /// Copies take the place of replicas. What does not fit any more is passed over.
+    /// Replaces replicas with their copies. Swaps that no longer apply are skipped.
     Swap {
-        /// Which.
+        /// The swaps to apply.
         swaps: Vec<ReplicaSwap>,
-        /// All of them or none.
+        /// Whether to apply all swaps or none.
         together: bool,
     },
     /// Drop a marked backend that nothing refers to; refused (Conflict) otherwise.
     Remove {
-        /// Which.
+        /// The backend to remove.
         backend: BackendId,
     },
 }
 
-/// A complete copy of a replica is on another backend.
+/// The replacement of a replica by a complete copy on another backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSwap {
-    /// Of this table.
+    /// The table id.
     pub table: TableId,
-    /// Of this partition.
+    /// The partition id.
     pub partition: PartitionId,
-    /// Of this tablet.
+    /// The tablet id.
     pub tablet: TabletId,
     /// The version that was copied: the visible one, or that of the last commit when the replica is lost.
     pub version: u64,
-    /// Who holds the replica; `to` when the copy takes nobody's place, because the tablet has too few.
+    /// The backend that holds the replica. Equals `to` when the copy adds a replica to an under-replicated tablet.
     pub from: BackendId,
-    /// Who holds the copy.
+    /// The backend that holds the copy.
     pub to: BackendId,
-    /// The replica is lost: its backend was dropped, or the leader has waited for it long enough.
+    /// Whether the replica is lost: its backend was dropped, or the leader's wait for it timed out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
 }
 
 impl ReplicaSwap {
-    /// Whether the copy is one more.
+    /// Whether the copy adds a replica rather than replacing one.
     pub fn adds(&self) -> bool {
         self.from == self.to
     }
 }
 
-/// Sums for SHOW.
+/// A backup's totals, for SHOW.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     pub bytes: u64,
     pub files: u64,
     pub rows: u64,
-    /// The share of `rows` that DELETEs are known to have removed.
+    /// The part of `rows` that DELETEs are known to have removed.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub deleted_rows: u64,
 }
@@ -448,7 +449,7 @@ pub struct NewTable {
     pub now_ms: u64,
 }
 
-/// CREATE REPOSITORY after the probe.
+/// CREATE REPOSITORY, after the storage was probed.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewRepository {
     pub name: String,
@@ -462,31 +463,31 @@ pub struct NewRepository {
     pub limits: Option<RateLimits>,
 }
 
-/// ALTER REPOSITORY after the probe.
+/// ALTER REPOSITORY, after the storage was probed.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct AlteredRepository {
     pub repository: RepositoryId,
-    /// Merged into those it has; an empty value removes one.
+    /// Merged into the existing properties. An empty value removes one.
     pub properties: BTreeMap<String, String>,
     #[serde(default)]
     pub limits: RateChange,
 }
 
-/// Secrets stay out.
+/// Omits the properties, which contain secrets.
 impl std::fmt::Debug for AlteredRepository {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AlteredRepository").field("repository", &self.repository).finish_non_exhaustive()
     }
 }
 
-/// Secrets stay out.
+/// Omits the properties, which contain secrets.
 impl std::fmt::Debug for NewRepository {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("NewRepository").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
-/// BACKUP.
+/// The parameters of a new BACKUP job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewBackup {
     pub db: DbId,
@@ -507,8 +508,9 @@ pub struct NewBackup {
     pub warnings: Vec<String>,
 }
 
-/// RESTORE. The targets carry placeholder ids: `apply` gives new ids to tables, partitions and tablets in order and
-/// rewrites `sources` (whose first half indexes the tablets of the target in order).
+/// The parameters of a new RESTORE job. The targets carry placeholder ids: `apply` assigns new ids to tables,
+/// partitions and tablets in order, and rewrites `sources`, where the first element of each pair indexes the target's
+/// tablets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewRestore {
     pub db: DbId,
@@ -534,7 +536,7 @@ pub struct NewRestore {
     pub warnings: Vec<String>,
 }
 
-/// Where a restore goes next; `Committing` is the entry that switches the catalog.
+/// The next state of a restore. `Committing` is the entry that switches the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreStep {
     Snapshoting,
@@ -545,12 +547,12 @@ pub enum RestoreStep {
     Finished,
 }
 
-/// What `apply` answers.
+/// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Done.
+    /// The command was applied.
     Done,
-    /// Done; the id of what was created.
+    /// The command created an object with this id.
     Created(u64),
     /// Committed with these versions.
     Versions(Vec<(PartitionId, u64)>),
@@ -561,7 +563,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// A refusal as an error, anything else as itself.
+    /// Converts a refusal into an error and returns any other outcome unchanged.
     pub fn into_result(self) -> Result<Outcome, Error> {
         match self {
             Outcome::Refused { kind, message, number } => {

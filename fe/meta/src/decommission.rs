@@ -1,4 +1,4 @@
-//! What still refers to a backend that leaves, or is replaced. Pure.
+//! Finds the remaining references to a backend that is being decommissioned or replaced. No I/O.
 
 use crate::catalog::job::{BackupJob, BackupState, RestoreJob};
 use crate::catalog::recycle_bin::Dropped;
@@ -7,45 +7,46 @@ use crate::jobs::{JobRef, RunningJob};
 use crate::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId};
 
-/// A partition, dropped or not.
+/// A partition with its context, whether live or in the recycle bin.
 #[derive(Debug, Clone, Copy)]
 pub struct Lot<'a> {
     /// The database of a table that is not in the recycle bin.
     pub db: Option<DbId>,
-    /// Its table.
+    /// The partition's table.
     pub table: TableId,
     /// The colocation group of a table that is not in the recycle bin.
     pub group: Option<&'a str>,
-    /// It.
+    /// The partition itself.
     pub partition: &'a Partition,
 }
 
 impl Lot<'_> {
-    /// The version that a copy needs to take the place of a replica. Usually that is the visible one. A load may wait for a `lost`
-    /// replica to become visible, and in the recycle bin none becomes visible: there it is the committed one.
+    /// The version that a copy needs in order to replace a replica, normally the visible one. It is the committed one
+    /// if the replica is `lost`, since a load may be waiting for that replica, and in the recycle bin, where no load
+    /// becomes visible.
     pub fn version_to_copy(&self, lost: bool) -> u64 {
         if lost || self.db.is_none() { self.partition.committed_version } else { self.partition.visible_version }
     }
 
-    /// Whether a tablet is to get more replicas. What is in the recycle bin stays as it is.
+    /// Whether a tablet needs more replicas. Always false in the recycle bin.
     pub fn lacks_replicas(&self, tablet: &Tablet) -> bool {
         self.db.is_some() && self.partition.lacks_replicas(tablet)
     }
 }
 
-/// What refers to a backend.
+/// The remaining references to a backend.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leftovers {
-    /// Replicas of tables.
+    /// Number of replicas of live tables.
     pub replicas: u64,
-    /// Replicas of what is in the recycle bin.
+    /// Number of replicas in the recycle bin.
     pub in_bin: u64,
-    /// A job that is not over and has to do with it.
+    /// An active job that uses the backend.
     pub job: Option<RunningJob>,
 }
 
 impl Leftovers {
-    /// In words, for operators; `None` when there is nothing.
+    /// A description for operators; `None` if no references remain.
     pub fn describe(&self) -> Option<String> {
         let mut parts = Vec::new();
         if self.replicas > 0 {
@@ -63,7 +64,7 @@ impl Leftovers {
 }
 
 impl State {
-    /// All partitions, those in the recycle bin among them.
+    /// All partitions, including those in the recycle bin.
     pub fn lots(&self) -> impl Iterator<Item = Lot<'_>> {
         let live = self.databases.values().flat_map(|database| {
             database.tables.values().flat_map(move |table| of_table(table, Some(database.id), table.group()))
@@ -72,7 +73,7 @@ impl State {
         live.chain(dropped)
     }
 
-    /// What still refers to a backend.
+    /// The remaining references to a backend.
     pub fn leftovers(&self, backend: BackendId) -> Leftovers {
         let mut left = Leftovers::default();
         for lot in self.lots() {

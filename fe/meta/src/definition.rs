@@ -20,7 +20,7 @@ pub struct NewPartition {
     pub placement: Placement,
 }
 
-/// A change of what the catalog defines.
+/// A change to catalog definitions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Definition {
     AddPartitions {
@@ -29,7 +29,7 @@ pub enum Definition {
         partitions: Vec<NewPartition>,
         now_ms: u64,
     },
-    /// `recycle_ms`: when it went to the recycle bin; `None`: it is gone.
+    /// Drops a partition: into the recycle bin at time `recycle_ms`, or permanently if that is `None`.
     DropPartition {
         db: DbId,
         table: TableId,
@@ -48,7 +48,8 @@ pub enum Definition {
         partition: PartitionId,
         name: String,
     },
-    /// More replicas of partitions: the leader makes them. Refused when a tablet has more already.
+    /// Raises the replica count of partitions; the leader then creates the replicas. Refused if a tablet already has
+    /// more.
     SetReplicas {
         db: DbId,
         table: TableId,
@@ -58,7 +59,8 @@ pub enum Definition {
     RenameDatabase {
         db: DbId,
         name: String,
-        /// Views that name the database say its new name; `None` in entries of earlier versions, which left them.
+        /// Rewritten queries of the views that refer to the database. `None` in entries of earlier versions, which left
+        /// views unchanged.
         #[serde(default)]
         views: Option<NewTexts>,
     },
@@ -67,7 +69,7 @@ pub enum Definition {
         name: String,
         properties: BTreeMap<String, String>,
     },
-    /// An empty value takes a property away.
+    /// Sets database properties. An empty value removes one.
     SetDatabase {
         db: DbId,
         properties: BTreeMap<String, String>,
@@ -79,7 +81,8 @@ pub enum Definition {
         change: DatabaseChange,
     },
     ChangeTable(Box<TableChange>),
-    /// `with` takes the name of `table`, which takes its name, or without `swap` goes to the recycle bin.
+    /// Gives `with` the name of `table`. With `swap`, `table` gets the name of `with`; otherwise it goes to the recycle
+    /// bin.
     ReplaceTable {
         db: DbId,
         table: TableId,
@@ -87,38 +90,39 @@ pub enum Definition {
         swap: bool,
         now_ms: u64,
     },
-    /// `Command::DropTable` without the way back.
+    /// Like `Command::DropTable`, but moves the table to the recycle bin.
     RecycleTable {
         db: DbId,
         table: TableId,
         now_ms: u64,
     },
-    /// `Command::DropDatabase` without the way back.
+    /// Like `Command::DropDatabase`, but moves the database to the recycle bin.
     RecycleDatabase {
         db: DbId,
         now_ms: u64,
     },
-    /// Bring back what is in the recycle bin under this id, under another name if one is given.
+    /// Recovers the recycle bin entry with this id, optionally under a new name.
     Recover {
         entry: u64,
         #[serde(default)]
         name: Option<String>,
-        /// When what gives way to it went to the recycle bin; 0 in entries of earlier versions: nothing gives way.
+        /// The drop time for objects that the recovered one displaces into the recycle bin. 0 in entries of earlier
+        /// versions, which displace nothing.
         #[serde(default)]
         now_ms: u64,
-        /// As for `RenameDatabase`, where a database gets another name.
+        /// Rewritten view queries, as in `RenameDatabase`, when a database is recovered under a new name.
         #[serde(default)]
         views: Option<NewTexts>,
     },
-    /// What is in the recycle bin under these ids is gone; ids that are not there are passed over, and, with `upto_ms`,
-    /// what was dropped later: it may have come back and been dropped again since somebody looked.
+    /// Erases these recycle bin entries. Skips unknown ids, and entries dropped after `upto_ms`: those may have been
+    /// recovered and dropped again since they were selected.
     Erase {
         entries: Vec<u64>,
         #[serde(default)]
         upto_ms: Option<u64>,
     },
     CreateView(NewView),
-    /// `recycle_ms`: when it went to the recycle bin; `None`: it is gone.
+    /// Drops a view: into the recycle bin at time `recycle_ms`, or permanently if that is `None`.
     DropView {
         db: DbId,
         view: TableId,
@@ -132,20 +136,20 @@ pub enum Definition {
 pub enum DatabaseChange {
     /// An empty value removes a property.
     SetProperties(BTreeMap<String, String>),
-    /// Load labels that a standby treats as used once its next restore has switched.
+    /// Load labels that a standby treats as used once its next restore has switched the catalog.
     AddLabels(Vec<String>),
 }
 
-/// Queries of views that say another name of a database. `apply` reads no SQL, so the leader sends them; what was changed
-/// between its look and the entry makes the whole change fail.
+/// View queries rewritten for a renamed database. The leader computes them, because `apply` parses no SQL. The whole
+/// command fails if a view has changed in between.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTexts {
-    /// The largest id of a view when the leader looked: later ones may say the old name.
+    /// The largest view id that the leader saw. Later views may still use the old name.
     pub newest: u64,
     pub texts: Vec<NewText>,
 }
 
-/// The query of one view.
+/// One view's query before and after the rewrite.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewText {
     pub view: TableId,
@@ -158,10 +162,10 @@ pub struct NewText {
 pub struct TableChange {
     pub db: DbId,
     pub table: TableId,
-    /// `changes` and `changed_ms` of the columns that the change was made from.
+    /// `changes` and `changed_ms` of the schema that this change is based on.
     pub seen: (u32, u64),
     pub schema: Schema,
-    /// An empty value takes a property away.
+    /// Properties to set. An empty value removes one.
     #[serde(default)]
     pub properties: BTreeMap<String, String>,
     #[serde(default)]
@@ -169,12 +173,12 @@ pub struct TableChange {
     pub now_ms: u64,
 }
 
-/// CREATE VIEW; the id of the view is given by `apply`.
+/// CREATE VIEW. `apply` assigns the view's id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NewView {
     pub db: DbId,
     pub view: View,
-    /// A view of that name gives way.
+    /// Whether to replace an existing view of the same name.
     #[serde(default)]
     pub replace: bool,
 }

@@ -1,12 +1,12 @@
-//! The errors that clients of such a cluster know by number and text, made in one place.
+//! Constructors for the errors that clients recognise by number and text.
 //!
-//! Every error in this process is a [`coffer_stdx::Error`]; those below also carry the number that MySQL clients and
-//! drivers act upon (`Error::number`). The table that turns numbers and kinds into packets is `mysql::errors`.
+//! Every error in this process is a [`coffer_stdx::Error`]. These also carry the number that MySQL clients and drivers
+//! act on (`Error::number`). `mysql::errors` maps numbers and kinds to packets.
 
 use crate::limits;
 pub use coffer_stdx::error::{Context, Error, ErrorKind, Reason, Result};
 
-/// Known numbers, as MySQL has them.
+/// MySQL error numbers.
 pub mod number {
     #![allow(missing_docs, reason = "each is named after the function below that uses it")]
     pub const DATABASE_EXISTS: u16 = 1007;
@@ -46,12 +46,12 @@ pub mod number {
     pub const QUERY_TIMEOUT: u16 = 3024;
 }
 
-/// USE, or any name in a database that does not exist.
+/// A statement names a database that does not exist.
 pub fn unknown_database(name: &str) -> Error {
     Error::not_found(format!("Unknown database '{name}'")).numbered(number::UNKNOWN_DATABASE)
 }
 
-/// A name without a database in a session without one.
+/// An unqualified name in a session that has no current database.
 pub fn no_database() -> Error {
     Error::invalid("No database selected").numbered(number::NO_DATABASE)
 }
@@ -61,7 +61,7 @@ pub fn unknown_table(name: &str) -> Error {
     Error::not_found(format!("Unknown table '{name}'")).numbered(number::UNKNOWN_TABLE)
 }
 
-/// A pattern that no name needs.
+/// A pattern longer than [`limits::MAX_PATTERN_BYTES`].
 pub fn pattern_too_long() -> Error {
     Error::limit(format!(
         "a pattern or value that names are compared with has at most {} bytes: give a shorter one",
@@ -79,12 +79,12 @@ pub fn unknown_partition(partition: &str, table: &str) -> Error {
     Error::not_found(format!("Unknown partition {partition} in table {table}"))
 }
 
-/// CREATE DATABASE of one that is there.
+/// CREATE DATABASE of an existing database.
 pub fn database_exists(name: &str) -> Error {
     Error::already_exists(format!("Can't create database '{name}'; database exists")).numbered(number::DATABASE_EXISTS)
 }
 
-/// DROP DATABASE of one that is not there.
+/// DROP DATABASE of a database that does not exist.
 pub fn database_not_there(name: &str) -> Error {
     Error::not_found(format!("Can't drop database '{name}'; database doesn't exist"))
         .numbered(number::DATABASE_NOT_THERE)
@@ -107,7 +107,7 @@ pub fn standby_database(name: &str) -> Error {
     .numbered(number::READ_ONLY_DATABASE)
 }
 
-/// CREATE TABLE of one that is there.
+/// CREATE TABLE of an existing table.
 pub fn table_exists(name: &str) -> Error {
     Error::already_exists(format!("Table '{name}' already exists")).numbered(number::TABLE_EXISTS)
 }
@@ -117,7 +117,7 @@ pub fn unknown_repository(name: &str) -> Error {
     Error::not_found(format!("Repository {name} does not exist"))
 }
 
-/// A broker name that does not exist, in a repository.
+/// A repository names a broker that does not exist.
 pub fn unknown_broker(name: &str) -> Error {
     Error::not_found(format!("broker does not exist: {name}"))
 }
@@ -135,24 +135,24 @@ pub fn privilege_needed(privilege: &str) -> Error {
     .numbered(number::PRIVILEGE_NEEDED)
 }
 
-/// A login that failed; whether the user or the password was wrong is not told.
+/// A failed login. The message does not reveal whether the user or the password was wrong.
 pub fn login_denied(user: &str, host: &str, password: bool) -> Error {
     let using = if password { "YES" } else { "NO" };
     Error::denied(format!("Access denied for user '{user}'@'{host}' (using password: {using})"))
         .numbered(number::LOGIN_DENIED)
 }
 
-/// A database of which the user holds nothing that would help.
+/// The user lacks the required privileges on a database.
 pub fn database_denied(who: &str, database: &str) -> Error {
     Error::denied(format!("Access denied for user {who} to database '{database}'")).numbered(number::DATABASE_DENIED)
 }
 
-/// A table on which the user may not do this.
+/// The user may not run `command` on a table.
 pub fn table_denied(command: &str, who: &str, table: &str) -> Error {
     Error::denied(format!("{command} command denied to user {who} for table '{table}'")).numbered(number::TABLE_DENIED)
 }
 
-/// CREATE, ALTER or DROP of a user or role that cannot be.
+/// A failed CREATE, ALTER or DROP of a user or role.
 pub fn account_failed(kind: ErrorKind, operation: &str, name: &str, why: &str) -> Error {
     Error::new(kind, format!("Operation {operation} failed for {name}: {why}")).numbered(number::ACCOUNT_FAILED)
 }

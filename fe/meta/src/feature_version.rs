@@ -1,9 +1,9 @@
-//! By which rules the log is applied, and since when.
+//! Feature versions, which determine how log entries are applied.
 //!
-//! During a rolling upgrade frontends of two builds apply the same log and must come to the same state. So a build that
-//! changes what entries do, or adds a kind of them, gives the change a number here. The change holds from the entry
-//! [`Command::UseRules`] on, which the leader writes as soon as every frontend says that it knows these rules
-//! (`raft::upgrade`); until then all go on as before. A frontend that finds newer rules than it knows stops.
+//! During a rolling upgrade, frontends of two releases apply the same log and must reach the same state. Every change
+//! to the effect of an entry, and every new kind of entry, therefore gets a version number here. A version takes effect
+//! with [`Command::UseRules`], which the leader writes once every frontend supports it (`raft::upgrade`). A frontend
+//! stops if the active version is newer than it supports.
 
 use crate::catalog::schedule::VERIFY_EVERY;
 use crate::catalog::{database, partition_retention};
@@ -15,17 +15,17 @@ use coffer_ddl::properties::INTERNAL;
 use coffer_table::{Column, Schema};
 use std::collections::BTreeMap;
 
-/// The newest rules that this build knows.
+/// The newest feature version that this binary supports.
 pub const KNOWN: u32 = RECOVERY;
-/// The recycle bin keeps all of a name, and what loads are on their way into. Jobs write down how long they ran; restores
-/// download again what was lost before it was put in force, and reserve periods of dynamic partitions. A DELETE whose columns
-/// were changed meanwhile is refused.
+/// The recycle bin keeps all objects of the same name, and objects with loads in flight. Jobs record their running
+/// time. Restores download again any files lost before the switch, and reserve dynamic partition periods. A DELETE is
+/// refused if the columns changed concurrently.
 pub const WHOLE_BIN: u32 = 1;
-/// A new account gets an id, so that sessions of a dropped one of its name are not taken for its own.
+/// New accounts get an id, so that sessions of a dropped account are not attributed to a new one of the same name.
 pub const ACCOUNT_IDS: u32 = 2;
-/// The properties of a table are not changed while it is being restored.
+/// A table's properties cannot be changed while it is being restored.
 pub const GUARDED_PROPERTIES: u32 = 3;
-/// A table that `clean_tables` will drop is not altered: renaming it would seem to save it.
+/// A table that `clean_tables` will drop cannot be altered, because a rename would falsely appear to save it.
 pub const GUARDED_CLEANING: u32 = 4;
 /// A backup or restore may have more tablets than the default of `max_backup_tablets_per_job`.
 pub const LARGER_JOBS: u32 = 5;
@@ -45,7 +45,7 @@ pub const ADOPTION: u32 = 9;
 /// becomes a standby keeps its old data in the recycle bin.
 pub const RECOVERY: u32 = 10;
 
-/// Which rules an entry belongs to. Frontends that do not know them could not read it, or would pass over a part of it.
+/// The feature version that a command requires. Older frontends would fail to parse it or ignore part of it.
 fn since(state: &State, command: &Command) -> u32 {
     match command {
         Command::Settle(_) => RECOVERY,
@@ -70,7 +70,7 @@ fn since(state: &State, command: &Command) -> u32 {
         Command::AlterRepository(change) if change.properties.keys().any(|name| protects(name)) => PROTECTION,
         Command::Once { command, .. } => since(state, command),
         Command::Define(definition) => definition_since(definition),
-        // No wildcard: the compiler must ask for the version of each new command.
+        // No wildcard arm, so that each new command must be assigned a version.
         Command::Bootstrap { .. }
         | Command::UseRules { .. }
         | Command::CreateDatabase { .. }
@@ -116,7 +116,6 @@ fn since(state: &State, command: &Command) -> u32 {
     }
 }
 
-/// The feature version that a schedule change needs.
 fn schedule_since(change: &ScheduleChange) -> u32 {
     match change {
         ScheduleChange::Create(spec) if spec.verifies() => PROTECTION,
@@ -136,7 +135,6 @@ fn schedule_since(change: &ScheduleChange) -> u32 {
     }
 }
 
-/// The feature version that a schema change needs.
 fn definition_since(definition: &Definition) -> u32 {
     match definition {
         Definition::ChangeTable(change) if change.schema.is_extended() => ADOPTION,
@@ -171,7 +169,8 @@ fn is_adopted(schema: &Schema, properties: &BTreeMap<String, String>) -> bool {
     schema.is_extended() || INTERNAL.iter().chain(&partition_retention::KEYS).any(|key| properties.contains_key(*key))
 }
 
-/// An older frontend would send these repository properties, a master key among them, to the storage or a broker.
+/// Whether a property needs `PROTECTION`. An older frontend would leak it, even a master key, to the storage or a
+/// broker.
 fn protects(property: &str) -> bool {
     property.starts_with("encryption.") || property.starts_with("object_lock.")
 }
@@ -184,7 +183,7 @@ fn needs_column_history(state: &State, restore: &NewRestore) -> bool {
     })
 }
 
-/// Whether every frontend can apply this.
+/// Refuses a command that needs a feature version above the active one.
 pub fn check(state: &State, command: &Command) -> Result<()> {
     if since(state, command) <= state.rules {
         return Ok(());
@@ -195,7 +194,7 @@ pub fn check(state: &State, command: &Command) -> Result<()> {
     ))
 }
 
-/// Whether this build can go on with a state.
+/// Refuses a state whose feature version is newer than this binary supports.
 pub fn readable(state: &State) -> Result<()> {
     if state.rules <= KNOWN {
         return Ok(());

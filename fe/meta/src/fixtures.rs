@@ -8,8 +8,8 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId, TabletId};
 use coffer_table::{Bound, Column, ColumnType, KeyRange, Scalar, Schema};
 use std::collections::BTreeMap;
 
-/// A table partitioned by ranges of ten, or not at all when its one partition has its own name; two buckets each, one
-/// replica, version 2.
+/// A table partitioned by ranges of ten, or unpartitioned if its only partition is named after it. Each partition has
+/// two buckets and one replica, and is at version 2.
 pub fn table(name: &str, partitions: &[&str]) -> Table {
     let unpartitioned = partitions == [name];
     let column = |name: &str, key: bool| Column {

@@ -9,14 +9,14 @@ use crate::state::State;
 use coffer_proto::ids::{DbId, JobId, RepositoryId};
 use serde::Serialize;
 
-/// A job that is not over.
+/// An active job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunningJob {
-    /// Its id.
+    /// The job id.
     pub id: JobId,
-    /// Its label.
+    /// The job's label.
     pub label: String,
-    /// Its kind.
+    /// The job's kind.
     pub kind: JobKind,
 }
 
@@ -59,7 +59,6 @@ pub enum JobRef<'a> {
     Verify(&'a VerifyJob),
 }
 
-/// A mutable job of any kind, for `apply`.
 pub(super) enum JobMut<'a> {
     Backup(&'a mut BackupJob),
     Restore(&'a mut RestoreJob),
@@ -94,7 +93,7 @@ impl<'a> JobRef<'a> {
         }
     }
 
-    /// The timestamp of the snapshot that it writes or restores.
+    /// The timestamp of the snapshot that the job writes or restores; empty for a verification.
     pub fn timestamp(self) -> &'a str {
         match self {
             JobRef::Backup(job) => &job.timestamp,
@@ -294,7 +293,6 @@ impl State {
         }
     }
 
-    /// Remove the records that match.
     pub(super) fn remove_jobs(&mut self, remove: impl Fn(JobRef<'_>) -> bool) {
         for kind in JobKind::ALL {
             match kind {

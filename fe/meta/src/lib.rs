@@ -1,5 +1,5 @@
-//! Everything that is replicated: [`state::State`], the [`command::Command`]s that change it, and the pure function
-//! between them.
+//! The replicated metadata: [`state::State`], the [`command::Command`]s that change it, and the pure function that
+//! applies them.
 
 pub mod access;
 pub mod account;

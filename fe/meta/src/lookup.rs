@@ -1,4 +1,4 @@
-//! Read-only questions asked of the state, answered with the errors that clients know.
+//! Read-only lookups in the state. Failures are the MySQL errors that clients expect.
 
 use crate::catalog::cluster::{Backend, BrokerGroup, Frontend, Repository};
 use crate::catalog::database::Database;
@@ -17,18 +17,18 @@ use std::collections::BTreeSet;
 
 pub use crate::jobs::{JobKind, RunningJob};
 
-/// Where a tablet belongs.
+/// A tablet's location in the catalog.
 #[derive(Debug, Clone, Copy)]
 pub struct TabletPlace<'a> {
-    /// Database.
+    /// The tablet's database.
     pub database: &'a Database,
-    /// Table.
+    /// The tablet's table.
     pub table: &'a Table,
-    /// Partition.
+    /// The tablet's partition.
     pub partition: &'a Partition,
     /// The tablet.
     pub tablet: &'a Tablet,
-    /// Its bucket number.
+    /// The tablet's bucket number.
     pub bucket: usize,
 }
 
@@ -105,7 +105,7 @@ impl State {
         self.repositories.values().find(|repository| repository.name == name)
     }
 
-    /// The repository with this name, or the known error.
+    /// The repository with this name, or a not-found error.
     pub fn repository(&self, name: &str) -> Result<&Repository> {
         self.find_repository(name).ok_or_else(|| error::unknown_repository(name))
     }
@@ -115,7 +115,7 @@ impl State {
         self.frontends.values().find(|frontend| frontend.host == host && frontend.port == port)
     }
 
-    /// Whether this id belonged to a frontend that was dropped. An id not given yet was not.
+    /// Whether this id belonged to a frontend that was dropped. False for an id that has not been assigned yet.
     pub fn was_dropped(&self, frontend: u64) -> bool {
         (1..self.next_frontend).contains(&frontend) && !self.frontends.contains_key(&frontend)
     }
@@ -125,7 +125,7 @@ impl State {
         self.backends.values().find(|backend| backend.host == host && backend.port == port)
     }
 
-    /// The brokers of a name that a repository uses; an empty group is as good as none.
+    /// The broker group with this name. An empty group counts as missing.
     pub fn broker_group(&self, name: &str) -> Result<&BrokerGroup> {
         let group = self.brokers.get(name).filter(|group| !group.addresses.is_empty());
         group.ok_or_else(|| error::unknown_broker(name))
@@ -138,12 +138,12 @@ impl State {
             .find(|job| !job.state.is_over() && job.targets.iter().any(|target| target.changes(table)))
     }
 
-    /// The restore that keeps loads out of a partition.
+    /// The restore that blocks loads into a partition.
     pub fn restore_over(&self, table: TableId, partition: &Partition) -> Option<&crate::catalog::job::RestoreJob> {
         self.restores.values().find(|job| job.keeps_loads_out(table, partition))
     }
 
-    /// How many partitions that the switch of a restore takes away have loads that nobody sees yet.
+    /// The number of partitions that a restore's switch removes and that have committed but unpublished loads.
     pub fn unsettled(&self, job: &crate::catalog::job::RestoreJob) -> usize {
         let Some(database) = self.databases.get(&job.db) else { return 0 };
         let partitions =
@@ -174,7 +174,7 @@ impl State {
         })
     }
 
-    /// The transaction that holds a label of a database: aborted ones have given it back.
+    /// The transaction that holds a label in a database. Aborted transactions release their labels.
     pub fn transaction_by_label(&self, db: DbId, label: &str) -> Option<&Transaction> {
         self.transactions.values().rev().find(|transaction| {
             transaction.db == db
@@ -183,7 +183,7 @@ impl State {
         })
     }
 
-    /// Where a tablet belongs.
+    /// Finds a tablet's location in the catalog.
     pub fn tablet(&self, id: TabletId) -> Option<TabletPlace<'_>> {
         for database in self.databases.values() {
             for table in database.tables.values() {
@@ -208,7 +208,7 @@ impl State {
     }
 }
 
-/// What to say when a job is in the way of another.
+/// The error for a job that conflicts with one already running in the database.
 pub fn job_in_the_way(job: &RunningJob, label: &str) -> Error {
     Error::conflict(format!(
         "Can only run one backup or restore job of a database at same time, current running: label = {} jobId = {}, \

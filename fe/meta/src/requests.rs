@@ -1,26 +1,26 @@
-//! Answers of statements that may be sent again, because the frontend that ran them died or was cut off before it
-//! answered. The newest are kept, for a while that is long against any retry.
+//! Outcomes of recent statements, which deduplicate retries after the executing frontend crashed or was partitioned
+//! before replying. The newest are kept for much longer than any retry takes.
 
 use crate::command::Outcome;
 use crate::limits::{KEEP_REQUESTS_MS, MAX_KEPT_REQUESTS};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The answers, by request.
+/// Recorded outcomes by request id.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Requests {
-    /// Oldest first, with the time each came.
+    /// Arrival times and request ids, oldest first.
     order: VecDeque<(u64, String)>,
     answers: BTreeMap<String, Outcome>,
 }
 
 impl Requests {
-    /// None at all.
+    /// Whether no outcome is recorded.
     pub fn is_empty(&self) -> bool {
         self.order.is_empty()
     }
 
-    /// What a request was answered.
+    /// The recorded outcome of a request.
     pub fn answer(&self, request: &str) -> Option<&Outcome> {
         self.answers.get(request)
     }

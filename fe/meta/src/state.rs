@@ -20,52 +20,52 @@ use std::collections::BTreeMap;
 /// The replicated state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct State {
-    /// Set once by `Command::Bootstrap`; empty before.
+    /// The cluster id, set once by `Command::Bootstrap`; empty before that.
     pub cluster_id: String,
-    /// By which rules entries are applied, see [`rules`](crate::feature_version).
+    /// The active [feature version](crate::feature_version).
     #[serde(default)]
     pub rules: u32,
     /// The next id; ids are never used twice.
     pub next_id: u64,
-    /// By id; names are unique, case-sensitive.
+    /// Databases by id. Names are unique and case-sensitive.
     pub databases: Map<DbId, Database>,
-    /// By id in Raft.
+    /// Frontends by Raft node id.
     #[serde(default)]
     pub frontends: BTreeMap<u64, Frontend>,
     /// The next id of a frontend; ids are never used twice.
     #[serde(default)]
     pub next_frontend: u64,
-    /// What statements that may be sent again were answered.
+    /// Outcomes of recent statements, for deduplicating retries.
     #[serde(default, skip_serializing_if = "Requests::is_empty")]
     pub requests: Requests,
-    /// By id.
+    /// Backends by id.
     pub backends: BTreeMap<BackendId, Backend>,
-    /// By name.
+    /// Broker groups by name.
     pub brokers: BTreeMap<String, BrokerGroup>,
-    /// By id; names are unique.
+    /// Repositories by id. Names are unique.
     pub repositories: BTreeMap<RepositoryId, Repository>,
     /// Backup schedules by id; names are unique.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub schedules: Map<String, Schedule>,
-    /// The snapshots of each schedule, by its id. Empty before metadata rules 10.
+    /// The snapshots of each schedule, by schedule id. Empty before feature version 10.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub ledgers: Map<String, Ledger>,
     /// The latest metadata recovery.
     #[serde(default, skip_serializing_if = "Recovery::is_none")]
     pub recovery: Recovery,
-    /// By the key of the account: `eve`, or `eve@10.%` where the host is not any.
+    /// Users by account key: `eve` for any host, otherwise for example `eve@10.%`.
     pub users: BTreeMap<String, User>,
-    /// By name, without those that are built in.
+    /// Roles by name, excluding the built-in ones.
     #[serde(default)]
     pub roles: BTreeMap<String, Role>,
-    /// By id; old ones are purged.
+    /// Load transactions by id. Old ones are purged.
     pub transactions: Map<TransactionId, Transaction>,
-    /// By id; the last few per database are kept when ended.
+    /// Backup jobs by id. The last few ended jobs of each database are kept.
     pub backups: Map<JobId, BackupJob>,
     /// The recent successful backups of each database.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub backup_history: Map<DbId, BackupHistory>,
-    /// By id; the last few per database are kept when ended.
+    /// Restore jobs by id. The last few ended jobs of each database are kept.
     pub restores: Map<JobId, RestoreJob>,
     /// VERIFY and REPAIR jobs by id; the last few are kept when ended.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
@@ -73,12 +73,12 @@ pub struct State {
     /// The latest verification results of each repository.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub repository_health: BTreeMap<RepositoryId, RepositoryHealth>,
-    /// What was dropped and can be brought back, by the id it had.
+    /// The recycle bin, keyed by the id of the dropped object.
     #[serde(default)]
     pub bin: Map<u64, BinEntry>,
 }
 
-/// The first id given; below it there is room for ids that are not of this state.
+/// The first id that is allocated. Lower ids are reserved for objects outside this state.
 pub const FIRST_ID: u64 = 10_001;
 
 impl Default for State {
@@ -111,12 +111,11 @@ impl Default for State {
 }
 
 impl State {
-    /// The snapshots of a schedule; `None` before metadata rules 10.
+    /// The snapshots of a schedule; `None` before feature version 10.
     pub fn ledger(&self, schedule: &Schedule) -> Option<&Ledger> {
         self.ledgers.get(&schedule.id)
     }
 
-    /// A new id.
     pub(crate) fn take_id(&mut self) -> u64 {
         let id = self.next_id;
         self.next_id += 1;

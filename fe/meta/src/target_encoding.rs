@@ -1,9 +1,8 @@
-//! How the targets of a restore are written in the log: a few bytes per tablet, instead of a JSON object each.
+//! The compact log encoding of restore targets: a few bytes per tablet instead of a JSON object.
 //!
-//! A restore of 300,000 tablets is one entry. Before they have ids, tablets differ in two things only: where their
-//! replicas go, and which tablet of the snapshot they come from. Places repeat, so each is written once and named by its
-//! number; sources follow one another, so they are written as runs. Targets that are not of this kind, and entries of
-//! older logs, have the plain form; both are read.
+//! A restore of 300,000 tablets is one entry. Before ids are assigned, tablets differ only in their replica placement
+//! and their source tablet. Placements repeat, so they are dictionary-encoded; sources are consecutive, so they are
+//! run-length encoded. Other targets, and entries of older logs, use the plain form. Both forms can be read.
 
 use crate::catalog::job::RestoreTarget;
 use crate::catalog::table::{Partition, Table, Tablet};
@@ -25,13 +24,13 @@ struct Written {
 
 #[derive(Default, Serialize, Deserialize)]
 struct Packed {
-    /// Buckets of each partition, in their order.
+    /// The bucket count of each partition, in order.
     buckets: Vec<usize>,
-    /// Places that occur.
+    /// The distinct replica placements.
     places: Vec<Vec<BackendId>>,
-    /// Per tablet, which of them.
+    /// Each tablet's index into `places`.
     at: Vec<usize>,
-    /// First source and how many follow it, itself included.
+    /// Runs of consecutive source tablets, as first id and length.
     runs: Vec<(u64, u64)>,
 }
 
@@ -99,7 +98,7 @@ fn write(target: &RestoreTarget) -> Written {
     Written { table, into: *into, sources: Vec::new(), replaces: *replaces, packed: Some(packed) }
 }
 
-/// `None` when it does not add up.
+/// Decodes a target; `None` if its counts are inconsistent.
 fn read(written: Written) -> Option<RestoreTarget> {
     let Written { mut table, into, mut sources, replaces, packed } = written;
     if let Some(packed) = packed {
@@ -134,7 +133,7 @@ mod tests {
         targets: Vec<RestoreTarget>,
     }
 
-    /// As RESTORE plans it.
+    /// A target as the RESTORE planner produces it.
     fn planned() -> RestoreTarget {
         let mut table = table("b", &["p1", "p2", "p3"]);
         let mut sources = Vec::new();
@@ -157,7 +156,7 @@ mod tests {
         let text = serde_json::to_string(&Wrapped { targets: targets.clone() }).unwrap();
         assert_eq!(text.matches("\"packed\"").count(), 1);
         assert_eq!(serde_json::from_str::<Wrapped>(&text).unwrap().targets, targets);
-        // As before there was another form.
+        // The plain form of older logs is still readable.
         let old = format!("{{\"targets\":{}}}", serde_json::to_string(&targets).unwrap());
         assert_eq!(serde_json::from_str::<Wrapped>(&old).unwrap().targets, targets);
     }

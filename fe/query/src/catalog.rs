@@ -1,4 +1,4 @@
-//! Pinned tables as the engine looks them up: one catalog, a schema per database, and `information_schema`.
+//! Exposes the pinned tables to DataFusion: one catalog, a schema per database, and `information_schema`.
 
 use crate::scan::pin::{Pinned, PinnedTable};
 use crate::scan::source::Source;
@@ -11,7 +11,7 @@ use datafusion::common::Result;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The name of the one catalog.
+/// Name of the only catalog.
 pub(crate) const CATALOG: &str = "internal";
 
 /// Views that were planned for a statement, by database and name.
@@ -24,11 +24,9 @@ type Planned = BTreeMap<(String, String), Arc<dyn TableProvider>>;
 
 impl ViewSlots {
     fn lock(&self) -> MutexGuard<'_, Planned> {
-        // Nothing panics while it holds the lock.
         self.planned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A view that is planned.
     pub(crate) fn put(&self, database: &str, view: &str, planned: Arc<dyn TableProvider>) {
         self.lock().insert((database.to_owned(), view.to_owned()), planned);
     }

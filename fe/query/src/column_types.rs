@@ -1,4 +1,4 @@
-//! Column types for the values of a query, and text read as a load into such a column would read it. Pure.
+//! Maps query result types to column types, and parses text as a load into such a column would. No I/O.
 
 use crate::errors::to_engine;
 use coffer_table::nested::{Container, Nested, StructField};
@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 /// Characters of a value shown in an error.
 const SHOWN_CHARS: usize = 64;
-/// Nested values do not declare the digits of a DATETIME, so all are kept.
+/// Nested types do not declare a DATETIME's fractional digits, so all six are kept.
 const NESTED_FRACTION: u8 = 6;
 
-/// The column type that holds these values; STRING if there is no other. A DATETIME gets `fraction` digits.
+/// The column type for this Arrow type; STRING if no other fits. A DATETIME gets `fraction` digits.
 pub(crate) fn column_type(kind: &DataType, fraction: u8) -> ColumnType {
     match kind {
         DataType::Boolean => ColumnType::Boolean,
@@ -35,7 +35,7 @@ pub(crate) fn column_type(kind: &DataType, fraction: u8) -> ColumnType {
     }
 }
 
-/// The ARRAY, MAP or STRUCT type that holds these values, if a column may have it.
+/// The ARRAY, MAP or STRUCT column type for this Arrow type, if it is valid for a column.
 pub(crate) fn nested_type(kind: &DataType) -> Option<ColumnType> {
     let member = |field: &FieldRef| column_type(field.data_type(), NESTED_FRACTION);
     let container = match kind {
@@ -57,7 +57,7 @@ pub(crate) fn plain_column(name: &str, kind: ColumnType, nullable: bool) -> Colu
     Column { name: name.to_owned(), kind, nullable, default: None, key: false, comment: String::new(), aggregate: None }
 }
 
-/// Read texts as values of a type. An invalid one is an error if `strict`, else NULL.
+/// Parses texts as values of `kind`. An invalid one is an error if `strict`, else NULL.
 pub(crate) fn parse(texts: &StringArray, kind: ColumnType, strict: bool) -> Result<ArrayRef> {
     let columns = vec![plain_column("value", kind, true)];
     let mut builder = BatchBuilder::new(&Schema { columns, model: Model::Duplicate, past: Past::default() });

@@ -17,11 +17,10 @@ use datafusion::arrow::datatypes::{
 use datafusion::common::{Result, exec_err};
 use std::sync::Arc;
 
-/// The type of DATETIME.
 pub(super) const DATETIME: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 /// The most fractional digits of a DATETIME.
 pub const MAX_FRACTION: u8 = 6;
-/// Digits after the point with which text is compared with a wide integer.
+/// Decimal scale used to compare text with a wide integer.
 pub(super) const EXACT_SCALE: i8 = 18;
 /// Digits of `YYYYMMDDhhmmss`.
 const DATETIME_DIGITS: u8 = 14;
@@ -32,7 +31,8 @@ pub fn has_date(kind: &DataType) -> bool {
     matches!(kind, DataType::Date32 | DataType::Date64 | DataType::Timestamp(..))
 }
 
-/// Values as a client sees them. A DATETIME has `fraction` digits; if that is unknown, six or none, as each value needs.
+/// Formats values as a client sees them. A DATETIME gets `fraction` digits; if that is `None`, six digits, or none for
+/// a whole second.
 pub fn to_text(values: &ArrayRef, fraction: Option<u8>) -> Result<StringArray> {
     let kind = values.data_type();
     if matches!(kind, DataType::Timestamp(..)) {
@@ -85,8 +85,8 @@ pub fn to_number(values: &ArrayRef, fraction: u8) -> Result<ArrayRef> {
     })
 }
 
-/// Texts as decimals with `precision` digits, [`EXACT_SCALE`] of them after the point. An integer keeps all its digits, other
-/// text is read as in arithmetic, and a number that is too large becomes the largest.
+/// Converts text to decimals of this `precision` and scale [`EXACT_SCALE`]. Integers keep all their digits, other text
+/// is parsed as in arithmetic, and out-of-range values saturate.
 pub(super) fn to_exact(values: &ArrayRef, precision: u8) -> Result<Decimal256Array> {
     let largest = i256::from_i128(10).wrapping_pow(precision.into()) - i256::ONE;
     let exact = |text: &str| {
@@ -101,7 +101,7 @@ pub(super) fn to_exact(values: &ArrayRef, precision: u8) -> Result<Decimal256Arr
     Ok(numbers.with_precision_and_scale(precision, EXACT_SCALE)?)
 }
 
-/// Values as conditions: true unless zero.
+/// Converts values to booleans: true unless zero.
 pub(super) fn to_condition(values: &ArrayRef) -> Result<ArrayRef> {
     if values.data_type().is_string() {
         let truth = |text: &str| text.eq_ignore_ascii_case("true") || leading_number(text) != 0.0;
@@ -125,7 +125,7 @@ pub(super) fn to_datetime(values: &ArrayRef, fraction: u8) -> Result<TimestampMi
     }))
 }
 
-/// Microseconds between two values of DATETIME(`fraction`).
+/// The resolution of DATETIME(`fraction`), in microseconds.
 pub(super) fn resolution(fraction: u8) -> i64 {
     10_i64.pow(u32::from(MAX_FRACTION.saturating_sub(fraction)))
 }
@@ -147,7 +147,7 @@ fn datetime_number(micros: i64) -> i64 {
     date_number(micros.div_euclid(DAY_US) as i32) * 1_000_000 + time
 }
 
-/// Reads what loads accept, and also two-digit years, any punctuation in the date, an hour alone and a UTC offset.
+/// Parses what loads accept, plus two-digit years, any date punctuation, an hour alone and a UTC offset.
 pub(super) fn datetime_of_text(text: &str) -> Option<i64> {
     let text = text.trim();
     let parse = |text: &str| parse_datetime(text.as_bytes(), MAX_FRACTION);
@@ -165,7 +165,7 @@ pub(super) fn datetime_of_text(text: &str) -> Option<i64> {
     })
 }
 
-/// Reads the digits of a number as `[YY]YYMMDD[hhmmss[.fraction]]`, whose leading zeros are lost.
+/// Parses a number as `[YY]YYMMDD[hhmmss[.fraction]]`, restoring the leading zeros that a number lacks.
 pub(super) fn datetime_of_number(digits: &str) -> Option<i64> {
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, "0"));
     let whole: u64 = whole.parse().ok()?;

@@ -1,8 +1,8 @@
-//! Arrow batches as the MySQL protocol wants them: a column description per field, a value per cell. A few rows at a time,
-//! so that a result of any size needs the memory of one batch.
+//! Converts Arrow batches to MySQL column descriptions and values. Rows are converted in small chunks, so a result of
+//! any size needs the memory of one batch.
 //!
-//! Decimals go as text with all their digits, numbers wider than 64 bits likewise; booleans are 0 and 1; nested values,
-//! intervals and whatever has no MySQL type go as printed text.
+//! Decimals and integers wider than 64 bits are sent as text with all their digits, and booleans as 0 and 1. Nested
+//! values, intervals and other types that MySQL lacks are sent as printed text.
 
 use coffer_mysql::{Column, ColumnType, Row, Value};
 use coffer_stdx::{Error, Result};
@@ -16,9 +16,8 @@ use datafusion::arrow::datatypes::{
 };
 use datafusion::arrow::util::display::{ArrayFormatter, DurationFormat, FormatOptions};
 
-/// In the metadata of a field: digits of a second with which a DATETIME(n) column was declared.
+/// Field metadata key for the declared fractional digits of a DATETIME(n) column.
 pub(crate) const FRACTION: &str = "coffer.fraction";
-/// Rows made at a time.
 pub(crate) const ROWS_AT_A_TIME: usize = 1_024;
 
 /// The n of a DATETIME(n) field.
@@ -187,7 +186,7 @@ fn decimal(value: i128, scale: i8) -> String {
     }
 }
 
-/// A day; one outside the years that MySQL knows is NULL, as MySQL answers.
+/// Converts a date. One outside MySQL's year range becomes NULL, as in MySQL.
 fn date(days: i32) -> Value {
     if !(FIRST_DAY..=LAST_DAY).contains(&days) {
         return Value::Null;

@@ -14,14 +14,13 @@ use coffer_stdx::time::now_ms;
 use futures::FutureExt;
 use std::sync::Arc;
 
-/// Plans and runs queries; cloned freely.
+/// Plans and runs queries. Cheap to clone.
 #[derive(Clone)]
 pub struct Engine {
     meta: Meta,
     pub(super) runner: Runner,
 }
 
-/// Where statements run.
 #[derive(Clone)]
 pub(super) enum Runner {
     InProcess(Executor),
@@ -62,7 +61,7 @@ impl Engine {
         }
     }
 
-    /// The columns that a query will have. It does not run.
+    /// The result columns of a query, without running it.
     pub async fn columns(&self, caller: &Caller, sql: &str) -> Result<Vec<Column>> {
         let (request, snapshot) = (Request::new(caller, sql, now_ms()), self.snapshot(caller));
         let empty = match &self.runner {
@@ -72,7 +71,7 @@ impl Engine {
         Ok(empty?.columns)
     }
 
-    /// Read a query as CREATE VIEW keeps it. Fails on what the caller may not read.
+    /// Analyzes a query for storage by CREATE VIEW. Fails if the caller may not read one of its tables.
     pub async fn describe(&self, caller: &Caller, sql: &str) -> Result<Described> {
         let (request, snapshot) = (Request::new(caller, sql, now_ms()), self.snapshot(caller));
         match &self.runner {

@@ -1,4 +1,4 @@
-//! Statements against tables in memory.
+//! Query tests against in-memory tables.
 
 use super::*;
 use crate::fixtures::Memory;
@@ -210,7 +210,7 @@ async fn count_min_and_max_are_read_from_metadata_where_they_are_exact() {
     assert_eq!(one(&engine, "SELECT count(*), min(id) FROM t PARTITION (high)").await, "2|11");
     assert_eq!(one(&engine, "SELECT count(*), max(id) FROM empty").await, "0|NULL");
     assert!(memory.opened().is_empty(), "{:?}", memory.opened());
-    // Not where rows are left out.
+    // The metadata shortcut does not apply when rows are filtered or limited.
     assert_eq!(one(&engine, "SELECT count(*), max(id) FROM t WHERE id < 12").await, "2|11");
     assert_eq!(one(&engine, "SELECT count(*) FROM (SELECT id FROM t LIMIT 3) x").await, "3");
     assert!(!memory.opened().is_empty());
@@ -235,7 +235,7 @@ async fn a_join_sends_its_keys_ahead() {
     let sent: Vec<KeySketch> = memory.conditions().iter().flatten().flat_map(sketches).collect();
     assert!(!sent.is_empty(), "{:?}", memory.conditions());
     assert!(sent.iter().all(|keys| keys.may_hold(key_hash(11)) && keys.may_hold(key_hash(12))));
-    // The same plan runs many times there: what it found out first says nothing about later rows.
+    // A recursive CTE reruns the same plan, so join keys from the first iteration must not filter later ones.
     let recursive =
         "WITH RECURSIVE r AS (SELECT 1 AS n UNION ALL SELECT r.n + 1 FROM r JOIN t ON t.id > r.n WHERE r.n < 3
                      AND t.id = 12) SELECT count(*) FROM r JOIN t ON t.id = r.n";
@@ -514,7 +514,7 @@ fn deep_but_allowed_expressions_are_planned_and_run() {
             assert_eq!(one(&engine, &format!("SELECT count(*) FROM t WHERE {}", any.join(" OR "))).await, "0");
         });
     };
-    // The stack that the frontend gives its threads.
+    // Use the same stack size as the frontend's threads.
     std::thread::Builder::new()
         .stack_size(coffer_fe_meta::limits::THREAD_STACK_BYTES)
         .spawn(run)
@@ -556,7 +556,7 @@ async fn an_endless_query_leaves_others_alone_and_ends_when_nobody_waits_for_it(
     tokio::time::timeout(std::time::Duration::from_secs(60), ended).await.unwrap();
 }
 
-/// What a statement answers, rows apart from each other.
+/// The result rows of a statement, joined with " / ".
 async fn all(engine: &Engine, sql: &str) -> String {
     let rows = ask(engine, sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     rows[1..].iter().map(|row| row.join("|")).collect::<Vec<_>>().join(" / ")
@@ -693,7 +693,7 @@ async fn all_columns_of_a_table_are_found_with_and_without_its_database() {
     }
 }
 
-/// Each select list must give its row.
+/// Asserts that each select list returns its expected row.
 async fn check(engine: &Engine, cases: &[(&str, &str)]) {
     let mut wrong = Vec::new();
     for (list, expected) in cases {

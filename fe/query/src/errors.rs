@@ -1,5 +1,5 @@
-//! The query engine's errors as ours: an error that a scan raised comes back as it was, a planning error keeps the
-//! engine's sentence without its prefixes.
+//! Converts DataFusion errors to Coffer errors. A scan's own error is returned unchanged, and a planning error keeps
+//! DataFusion's message without its prefixes.
 
 use coffer_fe_meta::error::{number, syntax};
 use coffer_stdx::{Error, ErrorKind};
@@ -9,12 +9,12 @@ use datafusion::error::DataFusionError;
 
 /// The alias that `rewrite::subqueries` gives to a subquery whose rows it counts.
 const ROWS: &str = "in_rows";
-/// How the engine complains of a subquery where it runs none.
+/// DataFusion's message for a subquery in VALUES, where it cannot run one.
 const SUBQUERY_OF_VALUES: &str = "ScalarSubqueryExpr evaluated before";
-/// How it complains of an expression that it does not know, with all that was parsed.
+/// DataFusion's message for an unknown expression. The parsed syntax tree follows it.
 const UNKNOWN_EXPRESSION: &str = "Unsupported ast node in sqltorel";
 
-/// How it complains of a subquery that it could not make a join of.
+/// DataFusion's message for a subquery that it could not turn into a join.
 const SUBQUERY_WITHIN: &str = "logical expression ScalarSubquery";
 
 /// How functions and Arrow report that the strings of one array pass 2 GiB.
@@ -27,12 +27,11 @@ fn subquery_not_supported() -> Error {
     )
 }
 
-/// One of ours, to travel through the engine.
+/// Wraps a Coffer error so that it passes through DataFusion.
 pub(crate) fn to_engine(error: Error) -> DataFusionError {
     DataFusionError::External(Box::new(error))
 }
 
-/// Whatever the engine returns.
 pub(crate) fn from_engine(error: &DataFusionError) -> Error {
     let root = error.find_root();
     if root.message().contains(SUBQUERY_OF_VALUES) {
@@ -65,7 +64,7 @@ pub(crate) fn from_engine(error: &DataFusionError) -> Error {
             other => Error::invalid(clean(&other.to_string())),
         },
         DataFusionError::NotImplemented(text) if clean(text).starts_with(UNKNOWN_EXPRESSION) => {
-            // What follows is the parsed statement; its first word names the expression.
+            // The rest of the message is the syntax tree, whose first word names the expression.
             let text = clean(text);
             let node = text.trim_start_matches(UNKNOWN_EXPRESSION).trim_start_matches([':', ' ']);
             let name: String = node.chars().take_while(char::is_ascii_alphanumeric).collect();
@@ -99,7 +98,7 @@ fn from_arrow(error: &ArrowError) -> Error {
     }
 }
 
-/// Prefixes that say in which part of the engine an error arose; of no use to who wrote the query.
+/// Prefixes that name the DataFusion stage of an error, which are of no use to the query's author.
 const PREFIXES: [&str; 13] = [
     "Internal error: ",
     "Error during planning: ",
@@ -129,7 +128,7 @@ fn clean(text: &str) -> String {
     }
     // A backtrace, when the engine was built with one, starts after a blank line.
     let text = text.split("\n\nbacktrace:").next().unwrap_or(text);
-    // What each way of calling a function would want.
+    // Drop the list of errors for each candidate function signature.
     let text = text.split(", errors: ").next().unwrap_or(text);
     text.trim_end_matches('.').to_owned()
 }

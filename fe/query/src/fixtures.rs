@@ -1,4 +1,4 @@
-//! Tables in memory instead of on backends, for the tests of this folder.
+//! In-memory tablets that replace backends in this crate's tests.
 
 use crate::scan::conditions::physical;
 use crate::scan::source::{Batches, Reported, Source};
@@ -20,7 +20,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// One column `n` of numbers.
+/// A batch with one integer column `n`.
 pub(super) fn ints(values: &[i32]) -> RecordBatch {
     let array = Arc::new(Int32Array::from(values.to_vec())) as _;
     RecordBatch::try_from_iter_with_nullable([("n", array, true)]).unwrap()
@@ -32,7 +32,7 @@ pub(super) fn numbers(batches: &[RecordBatch]) -> Vec<i32> {
     batches.iter().flat_map(values).collect()
 }
 
-/// Tablets that every backend holds, and what goes wrong where.
+/// A mock source in which every backend holds every tablet, with injectable failures.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     tablets: HashMap<u64, Vec<RecordBatch>>,
@@ -44,43 +44,40 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// Tablets of batches of numbers.
     pub(super) fn new(tablets: &[(u64, Vec<Vec<i32>>)]) -> Arc<Memory> {
         let tablets = tablets.iter().map(|(id, batches)| (*id, batches.iter().map(|batch| ints(batch)).collect()));
         Memory::of(tablets.collect())
     }
 
-    /// Tablets of any batches.
     pub(super) fn of(tablets: HashMap<u64, Vec<RecordBatch>>) -> Arc<Memory> {
         Arc::new(Memory { tablets, ..Memory::default() })
     }
 
-    /// Fail a tablet of a backend after some batches.
+    /// Makes the scan of a tablet on one backend fail after `batches` batches.
     pub(super) fn break_after(&self, address: &str, tablet: u64, batches: usize, error: Error) {
         self.breaks.lock().unwrap().insert((address.to_owned(), tablet), (batches, error));
     }
 
-    /// One of the tablets.
     pub(super) fn any_tablet(&self) -> u64 {
         *self.tablets.keys().next().unwrap()
     }
 
-    /// The layouts that were asked for, in order.
+    /// The requested layouts, in order.
     pub(super) fn layouts(&self) -> Vec<String> {
         self.layouts.lock().unwrap().clone()
     }
 
-    /// Answer from now on what tablets of `(id INT, ...)` hold.
+    /// Enables statistics replies for tablets of the form `(id INT, ...)`.
     pub(super) fn tell_facts(&self) {
         self.tells.store(true, Ordering::Relaxed);
     }
 
-    /// The conditions that were asked for, in order.
+    /// The pushed-down conditions, in request order.
     pub(super) fn conditions(&self) -> Vec<Option<ScanCondition>> {
         self.conditions.lock().unwrap().clone()
     }
 
-    /// What was asked, in order.
+    /// The address and tablet of each opened scan, in order.
     pub(super) fn opened(&self) -> Vec<(String, u64)> {
         self.opened.lock().unwrap().clone()
     }
@@ -146,7 +143,7 @@ impl Source for Memory {
     }
 }
 
-/// The rows that meet the condition of a ticket, by the engine's own means.
+/// Filters a batch by a ticket's condition, using DataFusion.
 fn chosen(batch: &RecordBatch, condition: &ScanCondition) -> RecordBatch {
     let schema = DFSchema::try_from(batch.schema()).unwrap();
     let condition = physical(&expr(condition, batch.schema_ref()), &schema).unwrap();
@@ -196,7 +193,7 @@ fn expr(condition: &ScanCondition, schema: &Schema) -> Expr {
         Kind::Like(like) if like.negated => ident(&like.column).not_like(lit(&like.pattern)),
         Kind::Like(like) => ident(&like.column).like(lit(&like.pattern)),
         Kind::IsNull(column) => ident(column).is_null(),
-        // Roughly all: the join looks again.
+        // Key filters may be approximate, so keep all rows. The join checks them again.
         Kind::Keys(_) => lit(true),
     }
 }

@@ -1,13 +1,12 @@
-//! What accounts hold, for `information_schema`: one's own privileges, with ADMIN everybody's. Pure.
+//! Privilege rows for `information_schema`: the user's own, or all accounts' with ADMIN. No I/O.
 
 use coffer_fe_meta::account::{AccountName, Grants, Privilege, ROOT, Rights, Scope, Who};
 use coffer_fe_meta::state::State;
 use std::collections::BTreeSet;
 
-/// A privilege of an account.
 #[derive(Debug, Clone)]
 pub(crate) struct Granted {
-    /// As `'user'@'host'`.
+    /// The grantee, as `'user'@'host'`.
     pub(crate) to: String,
     pub(crate) on: Scope,
     pub(crate) privilege: Privilege,
@@ -15,7 +14,7 @@ pub(crate) struct Granted {
     pub(crate) passed_on: bool,
 }
 
-/// The privileges that somebody may see.
+/// The privileges that `who` may see.
 pub(crate) fn granted(state: &State, who: &Who) -> Vec<Granted> {
     let all = state.rights(who).is_ok_and(|rights| rights.holds(Privilege::Admin));
     let own = state.account(who).map(|(key, _)| key);
@@ -38,7 +37,7 @@ pub(crate) fn granted(state: &State, who: &Who) -> Vec<Granted> {
     shown
 }
 
-/// Database and table of everything that something is granted on.
+/// The database and table of every scope that may have grants.
 fn scopes(grants: &Grants) -> impl Iterator<Item = (Option<&String>, Option<&String>)> {
     let databases = grants.databases.keys().map(|database| (Some(database), None));
     let tables = grants

@@ -1,17 +1,18 @@
-//! SELECT: a statement goes in as text, batches come out.
+//! The query engine: takes a SELECT as text and returns record batches.
 //!
-//! One look at the replicated state pins every table of the statement at its visible version ([`scan::pin`]); the engine plans
-//! against those ([`catalog`], [`scan::table`]); scans leave out partitions that the conditions exclude ([`scan::prune`]), spread over
-//! living replicas ([`scan::assign`]) and stream from backends ([`scan::fetch`], [`scan::source`]), which leave out rows that the conditions
-//! ([`scan::conditions`]) or a join ([`scan::runtime_filter`]) exclude; rows are written as MySQL knows them ([`encode`]).
+//! Every table of a statement is pinned at its visible version from one view of the replicated state ([`scan::pin`]),
+//! and DataFusion plans against those ([`catalog`], [`scan::table`]). Scans prune partitions ([`scan::prune`]), are
+//! spread over live replicas ([`scan::assign`]) and stream from backends ([`scan::fetch`], [`scan::source`]). Backends
+//! filter rows by pushed-down conditions ([`scan::conditions`]) and join keys ([`scan::runtime_filter`]). [`encode`]
+//! converts the rows for MySQL clients.
 //!
-//! The [`Engine`] gives each statement to an [`Executor`], normally in a [`worker`] process whose memory and planning time
-//! are limited. Sorts and aggregates spill to the temporary directory; hash joins and windows must fit in memory.
+//! The [`Engine`] gives each statement to an [`Executor`], normally in a [`worker`] process whose memory and planning
+//! time are limited. Sorts and aggregates spill to the temporary directory; hash joins and windows must fit in memory.
 //!
-//! Nothing durable is written here; a crash ends the queries that run.
+//! Nothing durable is written here. A crash ends the running queries.
 //!
-//! Modules, bottom to top: `errors`, `zone`, `encode`, `convert`, `column_types`, `thread_pool` | `functions` | `rewrite` | `scan` | `system`,
-//! `catalog`, `statement`, `views`, `lookup`, `plan_size` | `worker` | `engine`.
+//! Modules, bottom to top: `errors`, `zone`, `encode`, `convert`, `column_types`, `thread_pool` | `functions` |
+//! `rewrite` | `scan` | `system`, `catalog`, `statement`, `views`, `lookup`, `plan_size` | `worker` | `engine`.
 
 mod catalog;
 mod column_types;
@@ -87,34 +88,33 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use thread_pool::{Lane, YieldOften};
 
-/// Rows of the batches that operators pass on.
+/// Rows per batch between operators.
 const BATCH_ROWS: usize = 8_192;
-/// Stack of a thread that plans; only what is used takes memory.
+/// Stack size of a planning thread. Only touched pages use memory.
 const PLAN_STACK_BYTES: usize = 64 << 20;
-/// How the engine complains of two results of one name, which MySQL allows.
+/// DataFusion's message for two result columns with the same name, which MySQL allows.
 const SAME_NAMES: &str = "require unique expression names";
-/// Users of memory named in the error when there is not enough.
+/// Number of top memory consumers named in an out-of-memory error.
 const NAMED_CONSUMERS: usize = 3;
 
-/// Who asks, and what the session says.
+/// The user and session settings of a query.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Caller {
-    /// The user, for `user()` and for what it may read.
+    /// The user, for `user()` and for privilege checks.
     pub who: Who,
     /// The current database.
     pub database: Option<String>,
-    /// The number of the connection.
+    /// The connection id.
     pub connection: u32,
-    /// What `version()` answers.
+    /// The value of `version()`.
     #[serde(skip)]
     pub version: &'static str,
-    /// Session variables by lower-case name; those of the user with an `@` before the name.
+    /// Session variables by lower-case name. User variables have an `@` prefix.
     pub variables: Arc<BTreeMap<String, String>>,
-    /// Open connections, for a statement about them: rows of `information_schema.processlist`.
+    /// Rows of `information_schema.processlist`, filled only if the statement mentions that table.
     pub processes: Vec<Vec<Option<String>>>,
 }
 
-/// A statement to plan.
 #[derive(Serialize, Deserialize)]
 struct Request {
     caller: Caller,
@@ -131,11 +131,11 @@ impl Request {
     }
 }
 
-/// Plans and runs queries in this process; cloned freely.
+/// Plans and runs queries in this process. Cheap to clone.
 #[derive(Clone)]
 struct Executor {
     source: Arc<dyn Source>,
-    /// What backends told of tables.
+    /// Cache of table statistics from backends.
     known: Arc<Known>,
     /// The state that every session starts from. Its type is erased to keep builds fast: otherwise the compiler proves
     /// `Send` and `Sync` for DataFusion's recursive plan types again in every async trait method that can reach an engine.
@@ -144,7 +144,7 @@ struct Executor {
 }
 
 impl Executor {
-    /// `pool_bytes` is what sorts, joins and aggregates may reserve.
+    /// `pool_bytes` is the memory that sorts, joins and aggregates may reserve.
     fn new(source: Arc<dyn Source>, pool_bytes: usize) -> Result<Executor> {
         let pool = memory::OperatorPool::new(pool_bytes);
         let named = NonZeroUsize::new(NAMED_CONSUMERS).unwrap_or(NonZeroUsize::MIN);
@@ -222,7 +222,7 @@ impl Executor {
 
     fn context(&self, state: SessionState, request: &Request, pinned: Pinned, views: ViewSlots) -> SessionContext {
         let caller = &request.caller;
-        // Sessions share what they start from, and must not share this: each statement has tables and rights of its own.
+        // Do not share the base state's catalog list: each statement has its own tables and privileges.
         let catalogs = Arc::new(MemoryCatalogProviderList::new());
         let mut builder = SessionStateBuilder::new_from_existing(state).with_catalog_list(catalogs);
         if let Some(config) = builder.config()
@@ -270,7 +270,7 @@ fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError>
         .with_default_catalog_and_schema(CATALOG, "");
     let parser = &mut config.options_mut().sql_parser;
     parser.dialect = Dialect::MySQL;
-    // Names are compared as written, after `names` gave them the declared case.
+    // Compare names exactly; `names` has already given them their declared case.
     parser.enable_ident_normalization = false;
     // `1.10` is exact, as in MySQL.
     parser.parse_float_as_decimal = true;
@@ -292,8 +292,8 @@ fn base_state(runtime: Arc<RuntimeEnv>) -> Result<SessionState, DataFusionError>
     Ok(state)
 }
 
-/// Planning walks expressions by recursion; a thread of its own has the stack for the deepest that
-/// [`coffer_fe_sql`] lets pass.
+/// Runs `plan` on a dedicated thread. Planning is recursive, and this stack fits the deepest expression that
+/// [`coffer_fe_sql`] accepts.
 async fn on_deep_stack<T: Send + 'static>(
     runtime: tokio::runtime::Handle,
     plan: impl Future<Output = Result<T>> + Send + 'static,

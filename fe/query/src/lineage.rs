@@ -6,7 +6,7 @@ use datafusion::common::Column;
 use datafusion::datasource::source_as_provider;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 
-/// The declared type of that origin, which says more than its Arrow type: a length, or that it is JSON.
+/// The declared type of a result column's source. Unlike the Arrow type, it includes the length and distinguishes JSON.
 pub(crate) fn declared_type(plan: &LogicalPlan, at: usize) -> Option<ColumnType> {
     let from_input = |column: &Column| {
         plan.inputs().into_iter().find_map(|input| declared_type(input, input.schema().maybe_index_of_column(column)?))

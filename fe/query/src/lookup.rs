@@ -19,14 +19,13 @@ pub(super) trait Metadata: Send + Sync {
     async fn lookup(&self, lookup: Lookup) -> Result<Pinned>;
 }
 
-/// What a lookup returns.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Target {
     /// The definitions of the names that are views.
     Views,
     /// The tables of a statement. The user needs SELECT on each.
     Tables,
-    /// The same, plus everything that the user sees in `information_schema`.
+    /// Like `Tables`, plus everything that the user sees in `information_schema`.
     Catalog,
     /// The tables of a view. The user needs no privilege on them.
     TablesOfView,

@@ -10,7 +10,7 @@ pub(super) fn spill_threshold(limit: usize) -> usize {
     limit / 3 * 2
 }
 
-/// See the module.
+/// A fair memory pool that spills early and fails only at the limit.
 #[derive(Debug)]
 pub(super) struct OperatorPool {
     fair: FairSpillPool,

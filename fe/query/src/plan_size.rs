@@ -49,9 +49,9 @@ struct Expansion {
 /// A query that is being visited.
 #[derive(Default)]
 struct Scope {
-    /// Its CTEs that are still to be visited. They are its first subqueries.
+    /// The query's CTEs that are still to be visited. They are its first subqueries.
     pending: VecDeque<String>,
-    /// The sizes of the others.
+    /// Node counts of the CTEs already visited.
     ctes: HashMap<String, usize>,
     nodes: usize,
 }

@@ -1,8 +1,8 @@
-//! `*` in the query of a view stands for the columns that are there when the view is made, as in MySQL. Pure.
+//! Expands `*` in a view's query to the columns that exist when the view is created, as MySQL does. No I/O.
 //!
-//! A view names its columns by position. With a `*` left in it, a table that ALTER TABLE or RESTORE gave another order of columns
-//! would answer under the wrong names. What a `*` means beside USING, EXCEPT or a WITH the engine knows best: [`probes`] makes a
-//! query of each, whose columns [`spell_out`] puts in its place.
+//! A view names its columns by position, so a stored `*` would return columns under the wrong names after ALTER TABLE
+//! or RESTORE reorders them. DataFusion resolves each `*`, including with USING, EXCEPT or WITH: [`probes`] builds one
+//! query per `*`, and [`spell_out`] substitutes the resulting columns.
 
 use crate::statement::Parsed;
 use coffer_stdx::{Error, Result};
@@ -12,10 +12,10 @@ use datafusion::sql::sqlparser::ast::{
 };
 use std::ops::ControlFlow;
 
-/// Stars in one view; each is planned by itself.
+/// Maximum stars per view. Each is planned separately.
 const MAX_STARS: usize = 256;
 
-/// For each star, in order, a query that selects it alone. Limit when there are more than [`MAX_STARS`].
+/// For each star, in order, a query that selects only that star. Fails if there are more than [`MAX_STARS`].
 pub(super) fn probes(parsed: &mut Parsed) -> Result<Vec<Parsed>> {
     let mut probes = Probes::default();
     parsed.visit(&mut probes);
@@ -25,12 +25,12 @@ pub(super) fn probes(parsed: &mut Parsed) -> Result<Vec<Parsed>> {
     Ok(probes.made)
 }
 
-/// Replace each star by the columns of its probe; one without any stays.
+/// Replaces each star with the columns of its probe. A star whose probe has no columns is kept.
 pub(super) fn spell_out(parsed: &mut Parsed, columns: Vec<Vec<Column>>) {
     parsed.visit(&mut SpellOut(columns.into_iter()));
 }
 
-/// Whether an item selects columns as they are.
+/// Whether an item is a wildcard without REPLACE or RENAME.
 fn is_star(item: &SelectItem) -> bool {
     matches!(item, SelectItem::Wildcard(options) | SelectItem::QualifiedWildcard(_, options)
         if options.opt_replace.is_none() && options.opt_rename.is_none())
@@ -38,7 +38,7 @@ fn is_star(item: &SelectItem) -> bool {
 
 #[derive(Default)]
 struct Probes {
-    /// The queries around the place, for what their WITH names.
+    /// The enclosing queries, whose WITH clauses are in scope.
     around: Vec<Query>,
     made: Vec<Parsed>,
 }
@@ -99,7 +99,8 @@ impl VisitorMut for SpellOut {
     }
 }
 
-/// The engine names an expression without an alias after its text, with the database in it: no name to keep.
+/// Whether a column is an unaliased expression. DataFusion names it after its text, including the database, so the name
+/// must not be stored.
 fn is_computed(column: &Column) -> bool {
     column.name.contains(['(', '.'])
 }

@@ -1,4 +1,4 @@
-//! A statement between text and plan: what it reads and what its columns are called.
+//! A parsed statement before planning: the tables that it reads and its column headings.
 
 use crate::rewrite::dialect::{BadLiterals, Dual, Functions, Part, Partitions};
 use crate::rewrite::having::Having;
@@ -21,23 +21,21 @@ use std::ops::ControlFlow;
 
 use crate::errors::from_engine;
 
-/// A statement that parses.
 #[derive(Debug, Clone)]
 pub(super) struct Parsed {
     statement: Statement,
 }
 
-/// What a statement reads.
+/// The objects that a statement reads.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) names: Vec<ObjectName>,
-    /// Of those names, the ones that stand for some partitions of a table.
+    /// The synthetic names that stand for PARTITION clauses.
     pub(super) parts: BTreeMap<String, Part>,
-    /// Whether it reads the catalog itself.
+    /// Whether the statement reads `information_schema`.
     pub(super) catalog: bool,
 }
 
-/// Parse one statement.
 pub(super) fn parse(text: &str) -> Result<Parsed> {
     let parse = || {
         DFParserBuilder::new(text)
@@ -73,8 +71,8 @@ impl Parsed {
         self.statement
     }
 
-    /// As a text that parses to the same statement; NotSupported where none is found. Rights are checked on the statement and
-    /// the text is what a view keeps, so that one which read otherwise could read anybody's tables.
+    /// Prints the statement as text that parses back identically, or fails with NotSupported. Privileges are checked on
+    /// the statement but a view stores the text, so a mismatch could expose any table.
     pub(super) fn text(&mut self) -> Result<String> {
         match &mut self.statement {
             Statement::Statement(inner) => coffer_fe_sql::view_text::print(inner),
@@ -82,14 +80,13 @@ impl Parsed {
         }
     }
 
-    /// Change names in it.
     pub(super) fn visit(&mut self, visitor: &mut impl VisitorMut<Break = ()>) {
         if let Some(inner) = query_of(&mut self.statement) {
             let _ = inner.visit(visitor);
         }
     }
 
-    /// The tables it names, common table expressions left out.
+    /// The tables that the statement names, excluding common table expressions.
     pub(super) fn tables(&mut self, state: &SessionState, current: Option<&str>) -> Result<Wanted> {
         let mut parts = BTreeMap::new();
         if let Some(inner) = query_of(&mut self.statement) {
@@ -117,7 +114,7 @@ impl Parsed {
         Ok(wanted)
     }
 
-    /// Give references to columns the case in which the columns were declared.
+    /// Rewrites column references to their declared case.
     pub(super) fn fix_names(&mut self, pinned: &Pinned, catalog: bool) {
         let mut names = Names::default();
         let tables = pinned.databases.values().flat_map(|tables| tables.values());
@@ -134,9 +131,8 @@ impl Parsed {
         names.apply(&mut self.statement);
     }
 
-    /// What the columns of the result are called: aliases, else the expressions as written. `None` where `*` hides how many
-    /// columns there are, and for statements other than SELECT. The engine wants names that differ: what is selected twice
-    /// gets another name in the statement, so that only the heading is the same.
+    /// The result headings: aliases, or else the expressions as written. `None` if there is a `*` or the statement is
+    /// not a SELECT. DataFusion needs unique names, so duplicates are renamed in the statement but keep their heading.
     pub(super) fn take_headings(&mut self) -> Option<Vec<String>> {
         let select = first_select(&mut self.statement)?;
         let headings: Vec<String> = select.projection.iter().map(heading).collect::<Option<_>>()?;
@@ -158,7 +154,7 @@ impl Parsed {
     }
 }
 
-/// Only reading statements come here by right.
+/// Rejects everything but queries and EXPLAIN of queries.
 fn check_kind(statement: &Statement) -> Result<()> {
     match statement {
         Statement::Statement(inner) if matches!(inner.as_ref(), sql::Statement::Query(_)) => Ok(()),
@@ -172,7 +168,7 @@ fn check_kind(statement: &Statement) -> Result<()> {
 }
 
 impl Parsed {
-    /// Name every expression of the result: for statements in which the engine finds two of the same name.
+    /// Gives every result expression a unique alias, for when DataFusion reports duplicate names.
     pub(super) fn name_expressions(&mut self) {
         let Some(select) = first_select(&mut self.statement) else { return };
         for (number, item) in select.projection.iter_mut().enumerate() {
@@ -223,7 +219,7 @@ fn query_of(statement: &mut Statement) -> Option<&mut sql::Statement> {
     }
 }
 
-/// `INFORMATION_SCHEMA.TABLES` is written in any case.
+/// Normalizes names such as `INFORMATION_SCHEMA.TABLES`, which are case-insensitive.
 struct FoldCatalog;
 
 impl VisitorMut for FoldCatalog {
@@ -242,13 +238,13 @@ impl VisitorMut for FoldCatalog {
     }
 }
 
-/// `1.5e300` is a DOUBLE, as in MySQL, while `1.5` is exact: the engine would take both as decimals.
+/// Makes `1.5e300` a DOUBLE, as in MySQL, while `1.5` stays exact. DataFusion would parse both as decimals.
 struct Exponents;
 
 impl VisitorMut for Exponents {
     type Break = ();
 
-    // After its children, so that the number in the new expression is not visited again.
+    // Replace in post-order, so that the number in the new expression is not visited again.
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         if let Expr::Value(value) = expr
             && let sql::Value::Number(digits, _) = &value.value

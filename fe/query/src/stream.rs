@@ -1,4 +1,4 @@
-//! The rows of a query on their way to the client.
+//! The result stream of a query.
 
 use crate::encode;
 use crate::scan::source::Batches;
@@ -33,7 +33,7 @@ impl QueryStream {
         self.batches
     }
 
-    /// The result as rows, some at a time.
+    /// The result as chunks of rows.
     pub fn into_rows(self) -> BoxStream<'static, Result<Vec<Row>>> {
         self.into_slices(encode::ROWS_AT_A_TIME).and_then(|slice| std::future::ready(encode::rows(&slice))).boxed()
     }

@@ -1,6 +1,6 @@
-//! `information_schema`: what tools ask about databases, tables, columns, keys, privileges and connections.
+//! `information_schema`: databases, tables, columns, keys, privileges and connections, for client tools.
 //!
-//! A table is made when a statement names it, from the catalog as pinned for that statement.
+//! Each table is built when a statement names it, from the catalog pinned for that statement.
 
 use crate::granted::Granted;
 use crate::scan::pin::{Pinned, PinnedTable};
@@ -15,16 +15,15 @@ use datafusion::catalog::{MemTable, SchemaProvider, TableProvider};
 use datafusion::common::Result;
 use std::sync::Arc;
 
-/// Its name, in lower case.
 pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// Texts compare by their bytes.
+/// The reported collation. Text compares bytewise.
 const COLLATION: &str = "utf8mb4_0900_bin";
 const CHARACTER_SET: &str = "utf8mb4";
 /// The name of the one constraint of AGGREGATE and UNIQUE KEY tables.
 const KEY: &str = "unique_key";
 
-/// The schema as the engine looks it up.
+/// DataFusion's schema provider for `information_schema`.
 #[derive(Debug)]
 pub(crate) struct System {
     pinned: Arc<Pinned>,
@@ -54,7 +53,7 @@ impl SchemaProvider for System {
     }
 }
 
-/// A row, numbers as text; cells at its end that are missing are NULL.
+/// A row, with numbers as text. Missing trailing cells are NULL.
 pub(crate) type Row = Vec<Option<String>>;
 
 impl System {
@@ -108,7 +107,7 @@ fn schemata(pinned: &Pinned) -> Vec<Row> {
     names.map(row).collect()
 }
 
-/// The key of a table in which no two rows have the same.
+/// The key columns, with their 1-based positions, of a table whose key is unique.
 fn key_of_rows<'a>(table: &'a PinnedTable) -> impl Iterator<Item = (String, &'a Column)> + use<'a> {
     let columns = table.table.schema.columns.iter().take_while(|column| column.key);
     columns.enumerate().map(|(at, column)| ((at + 1).to_string(), column))
@@ -136,7 +135,7 @@ fn index_rows(database: &str, table: &PinnedTable) -> Vec<Row> {
     key_of_rows(table).map(row).collect()
 }
 
-/// Of the grants, those on everything, on databases or on tables.
+/// Rows of `user_privileges`, `schema_privileges` or `table_privileges`, as selected by `table`.
 fn privileges(grants: &[Granted], table: &str) -> Vec<Row> {
     let row = |granted: &Granted| {
         let place = match (&granted.on, table) {
@@ -241,7 +240,7 @@ fn partitions_of(database: &str, table: &PinnedTable) -> Vec<Row> {
     rows
 }
 
-/// `schema` is that of the table; a view has none.
+/// A row of `columns`. `schema` is the table's schema, or `None` for a view.
 fn column_row(
     (database, table): (&str, &str),
     (position, schema): (usize, Option<&coffer_table::Schema>),
@@ -264,7 +263,7 @@ fn column_row(
     };
     let full = column.kind.to_string();
     let name = full.split(['(', '<']).next().unwrap_or_default();
-    // Types that MySQL does not have go by the name of the nearest that it has.
+    // Types that MySQL lacks are reported as the nearest MySQL type.
     let name = match column.kind {
         ColumnType::String => "text",
         ColumnType::Boolean => "tinyint",
@@ -301,7 +300,7 @@ fn column_row(
     ]
 }
 
-/// How the key column of a table of this model shows.
+/// The COLUMN_KEY value for key columns of this table model.
 fn key_of(model: Model) -> &'static str {
     match model {
         Model::Duplicate => "DUP",

@@ -1,7 +1,7 @@
 //! The tables of `information_schema` and their columns, as MySQL 8 has them.
 
-/// Name and columns of each, by name; columns with a `#` are numbers. What Coffer has none of is in an empty table, so that
-/// a tool that looks finds nothing instead of an error.
+/// Each table's name and columns, sorted by name. A `#` marks a numeric column. Tables for features that Coffer lacks
+/// exist but are empty, so that tools get no rows instead of an error.
 const TABLES: [(&str, &str); 29] = [
     ("character_sets", "CHARACTER_SET_NAME DEFAULT_COLLATE_NAME DESCRIPTION MAXLEN#"),
     ("check_constraints", "CONSTRAINT_CATALOG CONSTRAINT_SCHEMA CONSTRAINT_NAME CHECK_CLAUSE"),
@@ -114,7 +114,7 @@ pub fn table_names() -> Vec<&'static str> {
     TABLES.iter().map(|(name, _)| *name).collect()
 }
 
-/// The columns of a table, numbers with a `#`.
+/// The columns of a table, with `#` marking numeric ones.
 pub(super) fn columns_of(table: &str) -> Option<Vec<&'static str>> {
     let (_, columns) = TABLES.iter().find(|(name, _)| *name == table)?;
     Some(columns.split_whitespace().collect())

@@ -1,9 +1,9 @@
-//! Threads for queries alone, so that a query that computes for an hour leaves the rest of the process (the metadata log,
-//! heartbeats, other clients) its own threads.
+//! A dedicated thread pool for queries, so that a long computation cannot starve the metadata log, heartbeats or other
+//! clients.
 //!
-//! A query runs as a task of these threads and hands its batches over a short channel; a client that does not read makes
-//! it wait. Dropping the receiving end ends the task at the next point where it yields, and [`YieldOften`] sees to it that
-//! there always is one: joins can make endless output from an input that was read long ago, so they yield by themselves.
+//! A query runs as a task here and sends its batches over a bounded channel, so a slow client applies backpressure.
+//! Dropping the receiver ends the task at its next yield point. [`YieldOften`] adds yield points to joins, which can
+//! produce endless output without polling their input.
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
@@ -25,7 +25,7 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-/// Batches that wait for the client.
+/// Batches buffered for the client.
 const BATCHES_AHEAD: usize = 2;
 /// Threads for spill files and name resolution.
 const BLOCKING_THREADS: usize = 16;
@@ -34,7 +34,7 @@ fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The threads of queries. Dropping it cuts off what still runs there.
+/// The Tokio runtime for queries. Dropping it aborts the tasks that still run.
 #[derive(Debug)]
 pub(super) struct Lane {
     handle: Handle,
@@ -42,7 +42,7 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    /// As many threads as there are cores.
+    /// Starts one worker thread per core.
     pub(super) fn new() -> Result<Lane> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
@@ -55,12 +55,12 @@ impl Lane {
         Ok(Lane { handle: runtime.handle().clone(), runtime: Some(runtime) })
     }
 
-    /// The address space that the stacks of a lane's threads take at most.
+    /// Maximum address space of the runtime's thread stacks.
     pub(super) fn stack_bytes() -> usize {
         (cores() + BLOCKING_THREADS) * limits::THREAD_STACK_BYTES
     }
 
-    /// Wait until no thread computes.
+    /// Waits until all worker threads are parked.
     pub(super) async fn idle(&self) {
         let metrics = self.handle.metrics();
         // The count is odd while a thread is parked.
@@ -69,12 +69,12 @@ impl Lane {
         }
     }
 
-    /// Where to plan and start queries.
+    /// The runtime handle on which to plan and start queries.
     pub(super) fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Let a query run; its batches come from the answer.
+    /// Spawns a query and returns the stream of its batches.
     pub(super) fn run(&self, mut batches: SendableRecordBatchStream) -> Running {
         let (sender, receiver) = mpsc::channel(BATCHES_AHEAD);
         let schema = batches.schema();
@@ -84,13 +84,12 @@ impl Lane {
                     return;
                 }
             }
-            // Nobody waits for the end any more only when the client has gone.
+            // The send fails only if the client is gone.
             let _ = sender.send(None).await;
         });
         Running { schema, receiver, task: task.abort_handle(), ended: false }
     }
 
-    /// Tasks that still run.
     #[cfg(test)]
     pub(super) fn tasks(&self) -> usize {
         self.handle.metrics().num_alive_tasks()
@@ -105,17 +104,16 @@ impl Drop for Lane {
     }
 }
 
-/// A query that runs in the lane. Dropping it ends the query.
+/// A query that runs on the [`QueryRuntime`]. Dropping it ends the query.
 pub(super) struct Running {
     schema: SchemaRef,
-    /// `None` says that the last batch was sent: a channel that just closes is a task that died.
+    /// `None` marks the end of the result. A channel that closes without it means that the task died.
     receiver: mpsc::Receiver<Option<EngineResult<RecordBatch>>>,
     task: AbortHandle,
     ended: bool,
 }
 
 impl Running {
-    /// The Arrow schema of the batches.
     pub(super) fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }

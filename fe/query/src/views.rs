@@ -1,7 +1,7 @@
-//! Views: found beneath a statement, planned from the bottom up, and put where the engine looks for tables.
+//! Resolves the views that a statement reads, plans them bottom-up and registers them as DataFusion tables.
 //!
-//! A view is kept as text with the database in front of every table, so that it means the same in every session. A user
-//! needs SELECT on the view alone; what the view reads is read for it.
+//! A view is stored as text with every table name qualified, so it means the same in every session. A user needs SELECT
+//! only on the view, not on the tables that it reads.
 
 use crate::catalog::ViewSlots;
 use crate::column_types::{column_type, plain_column};
@@ -26,12 +26,12 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// Views beneath one statement.
+/// Maximum views that one statement may read, directly or indirectly.
 const MAX_VIEWS: usize = 64;
-/// The query of a view as it is kept.
+/// Maximum length of a view's stored query.
 const MAX_KEPT_BYTES: usize = 1 << 20;
 
-/// A view beneath a statement; what it reads comes before it.
+/// A view that a statement reads, directly or indirectly. Its dependencies are listed before it.
 pub(super) struct Beneath {
     database: String,
     view: View,
@@ -39,20 +39,20 @@ pub(super) struct Beneath {
     wanted: Wanted,
 }
 
-/// What CREATE VIEW keeps of a query.
+/// The analyzed query that CREATE VIEW stores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Described {
-    /// With the database in front of every table.
+    /// The query text, with every table name qualified.
     pub query: String,
-    /// As the query calls and types them.
+    /// The columns, with the query's names and types.
     pub columns: Vec<Column>,
-    /// Database and name of every view it reads, also by way of others.
+    /// Database and name of every view that the query reads, directly or indirectly.
     pub views: Vec<(String, String)>,
-    /// For each column that is a table's column unchanged, the type that it has there.
+    /// For each column that passes a table column through unchanged, that column's declared type.
     pub declared: Vec<Option<coffer_table::ColumnType>>,
 }
 
-/// The views that these names mean, and those that they read, from the bottom up.
+/// The views that `wanted` refers to, directly or indirectly, in dependency order.
 pub(super) async fn beneath(
     metadata: &dyn Metadata,
     session: &SessionState,
@@ -96,7 +96,7 @@ async fn visit(
     Ok(())
 }
 
-/// Pin what the views read, and give what each says of columns the case in which they were declared.
+/// Pins the tables that the views read, and rewrites the views' column references to their declared case.
 pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &mut [Beneath]) -> Result<()> {
     for one in beneath {
         let shown = |error: Error| {
@@ -114,7 +114,7 @@ pub(super) async fn pin(metadata: &dyn Metadata, pinned: &mut Pinned, beneath: &
     Ok(())
 }
 
-/// Plan them in order; each is there for those above it.
+/// Plans the views in dependency order, registering each for those that follow.
 pub(super) async fn plan(context: &SessionContext, slots: &ViewSlots, beneath: Vec<Beneath>) -> Result<()> {
     for one in beneath {
         let Beneath { database, view, parsed, .. } = one;
@@ -137,7 +137,7 @@ async fn plan_either_way(context: &SessionContext, mut parsed: Parsed) -> Result
     plan.map_err(|error| from_engine(&error))
 }
 
-/// The columns under the names that the view gives them.
+/// Renames the plan's columns to the view's column names.
 fn renamed(plan: LogicalPlan, view: &View) -> Result<LogicalPlan> {
     let columns = plan.schema().columns();
     if columns.len() != view.columns.len() {
@@ -154,7 +154,7 @@ fn renamed(plan: LogicalPlan, view: &View) -> Result<LogicalPlan> {
 }
 
 impl Executor {
-    /// Read a query as CREATE VIEW keeps it. Fails on what the caller may not read.
+    /// Analyzes a query for storage by CREATE VIEW. Fails if the caller may not read one of its tables.
     pub(super) async fn describe(&self, mut request: Request, metadata: Arc<dyn Metadata>) -> Result<Described> {
         let executor = self.clone();
         on_deep_stack(self.lane.handle().clone(), async move {
@@ -169,7 +169,8 @@ impl Executor {
             let views = beneath(metadata.as_ref(), executor.base(), &wanted, current).await?;
             let views = views.into_iter().map(|one| (one.database, one.view.name)).collect();
             let headings = parsed.take_headings();
-            // Rights are checked on what is kept, and without a current database: it must mean the same wherever it is read.
+            // Check privileges on the stored text, without a current database, because it must mean the same in every
+            // session.
             request.caller.database = None;
             let query = executor.without_stars(&request, metadata.as_ref(), &query).await?;
             let mut kept = statement::parse(&query)?;
@@ -186,12 +187,12 @@ impl Executor {
         .await
     }
 
-    /// A query with the columns that its stars mean now.
+    /// The query with each star expanded to its current columns.
     async fn without_stars(&self, request: &Request, metadata: &dyn Metadata, query: &str) -> Result<String> {
         let mut parsed = statement::parse(query)?;
         let mut columns = Vec::new();
         for probe in stars::probes(&mut parsed)? {
-            // What is wrong with a probe is wrong with the whole, and is told when that is planned.
+            // Ignore a probe's error: planning the whole query reports it.
             let planned = self.plan(request, metadata, probe).await;
             columns.push(planned.map(|(_, plan)| plan.schema().columns()).unwrap_or_default());
         }
@@ -206,7 +207,7 @@ impl Executor {
     }
 }
 
-/// The text with the current database in front of every table that has none.
+/// The query text with unqualified table names qualified by the current database.
 fn qualified(parsed: &mut Parsed, wanted: &Wanted, current: Option<&str>) -> Result<String> {
     let bare = wanted.names.iter().filter(|name| name.database.is_none());
     let real = |name: &ObjectName| wanted.parts.get(&name.name).map_or(name.name.clone(), |part| part.table.clone());
@@ -221,7 +222,7 @@ fn qualified(parsed: &mut Parsed, wanted: &Wanted, current: Option<&str>) -> Res
 struct Qualify {
     names: BTreeSet<String>,
     database: String,
-    /// Of each query around the place: the names that its WITH gives, and how many of them hold so far. They hide tables.
+    /// For each enclosing query, its CTE names and how many of them are in scope so far. They shadow tables.
     scopes: Vec<(Vec<String>, usize)>,
 }
 
@@ -235,7 +236,7 @@ impl VisitorMut for Qualify {
         ControlFlow::Continue(())
     }
 
-    // The first queries to end within another are those of its WITH, in order.
+    // The first subqueries to end inside a query are its CTEs, in order.
     fn post_visit_query(&mut self, _: &mut sql::Query) -> ControlFlow<()> {
         self.scopes.pop();
         if let Some((_, holding)) = self.scopes.last_mut() {
@@ -249,7 +250,7 @@ impl VisitorMut for Qualify {
         if let sql::TableFactor::Table { name: relation, partitions, .. } = factor
             && let [ObjectNamePart::Identifier(only)] = relation.0.as_mut_slice()
             && self.names.contains(&only.value)
-            // What has partitions is a table.
+            // A name with a PARTITION clause is always a table.
             && !(partitions.is_empty() && of_with.any(|name| *name == only.value))
         {
             only.quote_style = Some('`');

@@ -1,8 +1,8 @@
-//! Reads that see everything acknowledged before they began.
+//! The read barrier: a read sees every write acknowledged before it began.
 //!
-//! A read first learns how far the log was committed when it began, from the leader, which makes sure that it still leads;
-//! then it waits until that much is applied here. Reads that wait together ask once. Without a leader they wait a bounded
-//! time; each has its own bound, also while others before it are being answered.
+//! A read gets the commit index from the leader, which first confirms its leadership, and then waits until that index
+//! is applied locally. Concurrent reads share one request. Each read has its own deadline, which also runs while
+//! earlier reads are being served.
 
 use crate::core::Core;
 use coffer_fe_meta::error::{Error, Reason, Result};
@@ -10,21 +10,21 @@ use coffer_fe_meta::limits;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Reads waiting for the next question.
+/// Maximum reads queued for the next read index request.
 const MAX_WAITING: usize = 4_096;
 
 type Ask = oneshot::Sender<Result<()>>;
 
-/// Where reads wait; clones share it.
+/// The queue of waiting reads, shared by all clones.
 #[derive(Clone)]
 pub(super) struct Barrier {
     asks: mpsc::Sender<Ask>,
-    /// Why the last question was not answered.
+    /// Why the last read index request failed.
     trouble: watch::Receiver<Option<Error>>,
 }
 
 impl Barrier {
-    /// Start answering.
+    /// Starts the task that serves waiting reads.
     pub(super) fn start(core: Core) -> Barrier {
         let (asks, waiting) = mpsc::channel(MAX_WAITING);
         let (trouble, seen) = watch::channel(None);
@@ -32,7 +32,7 @@ impl Barrier {
         Barrier { asks, trouble: seen }
     }
 
-    /// Wait until a read here is up to date.
+    /// Waits until the local state is current.
     pub(super) async fn pass(&self, deadline: Instant) -> Result<()> {
         let passing = async {
             let gone = || Error::unavailable("the metadata log has stopped");
@@ -52,7 +52,7 @@ async fn run(core: Core, mut waiting: mpsc::Receiver<Ask>, trouble: watch::Sende
     while waiting.recv_many(&mut asks, MAX_WAITING).await > 0 {
         let answer = round(&core, &trouble).await;
         for ask in asks.drain(..) {
-            // Who went away needs no answer.
+            // Ignore the send error: the reader may have timed out.
             let _ = ask.send(answer.clone());
         }
     }
@@ -79,7 +79,6 @@ async fn round(core: &Core, trouble: &watch::Sender<Option<Error>>) -> Result<()
     }
 }
 
-/// What a statement is told that waited for a leader in vain.
 fn no_leader(cause: &Error) -> Error {
     Error::unavailable(format!(
         "Node catalog is not ready, please wait for a while. No leader answered within {} s: {cause}",

@@ -1,9 +1,10 @@
-//! From a metadata directory to a running member of the cluster.
+//! Startup: from a metadata directory to a running cluster member.
 //!
-//! A directory without an identity becomes, with a helper, a new member of the helper's cluster: the leader gives it the id
-//! under which it was added. Without one it becomes a new cluster only where no other machine could miss this frontend; else
-//! somebody has to say so first (`coffer-fe init`), since it may as well be a member that lost its disk. The only voter of a cluster leads before the start is over; others are
-//! found by the leader, which brings them up to date.
+//! A directory without an identity joins the helper's cluster, whose leader returns the id under which the frontend was
+//! added. Without a helper it creates a new cluster only if no other machine could be expecting this frontend.
+//! Otherwise `coffer-fe init` must run first, because this could be a member that lost its disk.
+//!
+//! A sole voter becomes the leader before startup ends. Other frontends wait for the leader to contact and update them.
 
 use crate::core::Core;
 use crate::directory::{Found, Fresh, Home};
@@ -30,18 +31,18 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 impl Meta {
-    /// Open a metadata directory and lead; a new directory becomes a new cluster. `address` is this node's gRPC address.
+    /// Opens a metadata directory as a single-node cluster, creating it if new. `address` is this node's gRPC address.
     pub async fn open(dir: &Path, address: &str) -> Result<Meta> {
         open_alone(dir, address).await
     }
 
-    /// Open a metadata directory and take part in its cluster; see [`Opening`].
+    /// Opens a metadata directory and runs as a member of its cluster; see [`Opening`].
     pub async fn take_part(opening: Opening) -> Result<Meta> {
         open(opening).await
     }
 }
 
-/// Open the directory and take part.
+/// Opens the directory and starts Raft.
 async fn open(opening: Opening) -> Result<Meta> {
     let dir = opening.dir.clone();
     let home = Arc::new(match Home::find(&dir)? {
@@ -87,7 +88,7 @@ async fn open(opening: Opening) -> Result<Meta> {
     Ok(meta)
 }
 
-/// Nobody said whose an empty directory is.
+/// The error for an empty directory when neither a helper nor `coffer-fe init` was used.
 fn nobody_s(dir: &Path, address: &str) -> Error {
     Error::invalid(format!(
         "metadata directory {} is empty, so this frontend ({address}) belongs to no cluster. To join a cluster or \
@@ -98,8 +99,7 @@ fn nobody_s(dir: &Path, address: &str) -> Error {
     ))
 }
 
-/// A directory that belongs to a cluster already joins no other. A helper that does not answer is no reason not to start: it
-/// was needed for the first start only.
+/// Refuses a helper from a different cluster. An unreachable helper is ignored, since only the first start needs it.
 async fn same_cluster(home: &Home, helper: &str, dir: &Path) -> Result<()> {
     let peers = Peers::new(home.identity.cluster_id.clone(), home.identity.node_id);
     match peers.status(helper, limits::STATUS_WITHIN).await {
@@ -112,7 +112,7 @@ async fn same_cluster(home: &Home, helper: &str, dir: &Path) -> Result<()> {
     }
 }
 
-/// Record that the log is no more empty, once something of it was applied.
+/// Removes the `new` marker once the first log entry has been applied.
 async fn settle(raft: Raft<TypeConfig>, home: Arc<Home>) {
     if raft.wait(None).applied_index_at_least(Some(1), "the first entries").await.is_ok()
         && let Err(error) = home.settled()
@@ -121,7 +121,7 @@ async fn settle(raft: Raft<TypeConfig>, home: Arc<Home>) {
     }
 }
 
-/// Ask the helper who this is, again while nobody answers.
+/// Asks the helper for this frontend's identity, retrying while it is unavailable.
 async fn join(fresh: Fresh, helper: &str, address: &str) -> Result<Home> {
     let deadline = Instant::now() + limits::JOIN_WITHIN;
     let token = fresh.token()?;
@@ -155,9 +155,9 @@ fn settings() -> Result<openraft::Config> {
     let ms = |duration: std::time::Duration| duration.as_millis() as u64;
     let config = openraft::Config {
         cluster_name: "coffer".to_owned(),
-        // For openraft, how long each message may take; signs of life come more often, from `election`.
+        // openraft uses this as its message timeout. `election` sends the heartbeats more often.
         heartbeat_interval: ms(limits::APPEND_WITHIN),
-        // Elections are ours (`election`); what is left of these two is how long a vote may take, and the lease of a leader.
+        // `election` starts the elections. The next two settings only serve as the vote timeout and the leader lease.
         enable_elect: false,
         election_timeout_min: ms(limits::VOTE_WITHIN),
         election_timeout_max: ms(limits::LEADER_LEASE),
@@ -175,7 +175,7 @@ fn stopped(error: &dyn std::fmt::Display) -> Error {
     Error::corrupt(format!("the metadata log cannot be read: {error}"))
 }
 
-/// Why somebody waited for Raft in vain: what stopped it, if anything did, else `late`.
+/// Explains a failed wait for Raft: the fatal error that stopped it, if any, else `late`.
 fn in_vain(raft: &Raft<TypeConfig>, late: Error) -> Error {
     match &raft.metrics().borrow().running_state {
         Err(fatal) => stopped(fatal),
@@ -183,7 +183,7 @@ fn in_vain(raft: &Raft<TypeConfig>, late: Error) -> Error {
     }
 }
 
-/// Whether this frontend is the only voter; then it leads when this returns, with everything in the log applied.
+/// Returns whether this frontend is the only voter. If so, it is the leader and has applied the whole log on return.
 async fn start(core: &Core, address: &str) -> Result<bool> {
     let (raft, id) = (&core.raft, core.node_id);
     if !raft.is_initialized().await.map_err(|error| stopped(&error))? {
@@ -193,7 +193,7 @@ async fn start(core: &Core, address: &str) -> Result<bool> {
         let members = BTreeMap::from([(id, BasicNode::new(address))]);
         raft.initialize(members).await.map_err(|error| stopped(&error))?;
     }
-    // Not from the metrics: they follow a moment later.
+    // Read the Raft state directly, because the metrics lag slightly.
     let alone = move |state: &openraft::RaftState<_, _, _>| state.membership_state.effective().voter_ids().eq([id]);
     if !raft.with_raft_state(alone).await.map_err(|error| stopped(&error))? {
         check_address(raft, id, address).await?;
@@ -203,7 +203,7 @@ async fn start(core: &Core, address: &str) -> Result<bool> {
     let late = |error| Error::unavailable(format!("this frontend could not become the leader: {error}"));
     leader.map_err(|error| in_vain(raft, late(error)))?;
     raft.ensure_linearizable().await.map_err(|error| stopped(&error))?;
-    // A leader that goes on in its old term is linearizable before it has applied its whole log again.
+    // A leader that resumes its old term reports linearizability before it has replayed its whole log.
     let last = raft.metrics().borrow().last_log_index;
     let applied = raft.wait(Some(limits::REPLAY_TIMEOUT)).applied_index_at_least(last, "replay the log").await;
     let late = |error| Error::timeout(format!("the metadata log was not applied in time: {error}"));
@@ -212,7 +212,7 @@ async fn start(core: &Core, address: &str) -> Result<bool> {
     Ok(true)
 }
 
-/// The others reach this frontend where it was added. Elsewhere it would hear no leader.
+/// Refuses an address other than the registered one, at which no leader would reach this frontend.
 async fn check_address(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Result<()> {
     let known = move |state: &openraft::RaftState<_, _, _>| {
         state.membership_state.effective().membership().get_node(&id).map(|node: &BasicNode| node.addr.clone())
@@ -227,7 +227,7 @@ async fn check_address(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Re
     }
 }
 
-/// The only voter may have another address than last time.
+/// Updates the sole voter's address if it has changed since the last start.
 async fn move_to(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Result<()> {
     let membership = raft.metrics().borrow().membership_config.membership().clone();
     if membership.get_node(&id).is_some_and(|node| node.addr == address) {
@@ -237,7 +237,7 @@ async fn move_to(raft: &Raft<TypeConfig>, id: NodeId, address: &str) -> Result<(
     raft.change_membership(nodes, true).await.map(drop).map_err(|error| stopped(&error))
 }
 
-/// As [`open`] for a new or known cluster of one: `address` is this node's gRPC address.
+/// Like [`open`], for a new or existing single-node cluster. `address` is this node's gRPC address.
 async fn open_alone(dir: &Path, address: &str) -> Result<Meta> {
     open(Opening { dir: dir.to_owned(), address: address.to_owned(), ..Opening::default() }).await
 }

@@ -1,5 +1,5 @@
-//! openraft itself over our storage and with our elections: three frontends in one process, on a network that loses, delays,
-//! doubles and cuts off, also in one direction, with frontends that are shut down and opened again from their directories.
+//! Tests openraft with our storage and elections: three in-process frontends that restart from their directories, on a
+//! network that drops, delays and duplicates messages and has one-way and two-way partitions.
 
 use crate::election::{Ask, Candidate};
 use crate::election_timer::Hearing;
@@ -29,21 +29,20 @@ const SEEDS: u64 = 2;
 const ROUNDS: u64 = 3;
 const CHANGES: u64 = 8;
 const WITHIN: Duration = Duration::from_secs(60);
-/// How long a client asks around, and waits for each answer.
+/// How long a client retries in total, and how long it waits for each reply.
 const TRY: Duration = Duration::from_secs(6);
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// One frontend.
 type Node = (Raft<TypeConfig>, Hearing);
 
-/// Who is there, and how bad the network is.
+/// The simulated network: the running nodes and the injected faults.
 struct Net {
     nodes: Mutex<BTreeMap<NodeId, Node>>,
     rng: Mutex<StdRng>,
-    /// Who cannot call whom.
+    /// Blocked (sender, receiver) pairs.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     bad: std::sync::atomic::AtomicBool,
-    /// How often each asked for votes in vain.
+    /// Number of refused pre-vote requests per node.
     refused: Mutex<BTreeMap<NodeId, u64>>,
 }
 
@@ -56,7 +55,7 @@ impl Net {
         NetworkError::new(&std::io::Error::other("lost"))
     }
 
-    /// The receiver, after some time; how often it gets the message.
+    /// After a simulated delay, returns the receiver and the number of copies of the message to deliver.
     async fn way(&self, from: NodeId, to: NodeId) -> Result<(Node, u32), NetworkError> {
         let (copies, delay) = {
             let mut rng = locked(&self.rng);
@@ -74,7 +73,7 @@ impl Net {
         }
     }
 
-    /// Nobody calls it any more, and when `both` it calls nobody.
+    /// Blocks calls to a node and, with `both`, also calls from it.
     fn cut_off(&self, id: NodeId, both: bool) {
         let others = (1..=3).filter(|other| *other != id);
         locked(&self.cut).extend(others.flat_map(|other| [(other, id), (id, if both { other } else { id })]));
@@ -85,7 +84,7 @@ impl Net {
     }
 }
 
-/// Asks for votes over the network; who is asked calls back.
+/// Sends pre-vote requests over the simulated network, including the voter's reachability check of the candidate.
 struct Asks(Arc<Net>, NodeId);
 
 impl Ask for Asks {
@@ -134,7 +133,7 @@ impl RaftNetwork<TypeConfig> for Way {
             drop(node.append_entries(rpc.clone()).await);
         }
         let answer = node.append_entries(rpc).await.map_err(|error| RemoteError::new(self.to, error))?;
-        // The answer comes the way of the call.
+        // The reply travels over the connection of the request.
         self.net.way(self.from, self.to).await?;
         Ok(answer)
     }
@@ -171,7 +170,7 @@ async fn open_log(dir: &Path) -> LogStore {
     let opened = tokio::time::timeout(WITHIN, async {
         loop {
             match LogStore::open(dir) {
-                // The writer of the one that was shut down lets go a moment later.
+                // The stopped node's log writer releases the directory lock slightly later.
                 Err(error) if error.kind() == coffer_fe_meta::error::ErrorKind::Conflict => {
                     tokio::task::yield_now().await
                 }
@@ -218,7 +217,7 @@ impl Cluster {
             election_timeout_min: limits::VOTE_WITHIN.as_millis() as u64,
             election_timeout_max: limits::LEADER_LEASE.as_millis() as u64,
             install_snapshot_timeout: 10_000,
-            // Small, so that snapshots go in many pieces and logs are purged all the time.
+            // Small values, so that snapshots span many chunks and logs are purged often.
             snapshot_max_chunk_size: 512,
             replication_lag_threshold: 5,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(10),
@@ -238,7 +237,6 @@ impl Cluster {
         node.unwrap().0.shutdown().await.unwrap();
     }
 
-    /// End all.
     async fn end(self) {
         let nodes = std::mem::take(&mut *locked(&self.net.nodes));
         for (_, (node, _)) in nodes {
@@ -246,7 +244,7 @@ impl Cluster {
         }
     }
 
-    /// Who leads in which term, as soon as everybody agrees.
+    /// Waits until all nodes agree on the leader, and returns it with its term.
     async fn leader(&self) -> (NodeId, u64) {
         let agreed = tokio::time::timeout(WITHIN, async {
             loop {
@@ -265,7 +263,7 @@ impl Cluster {
         agreed.await.expect("the frontends do not agree who leads")
     }
 
-    /// Wait until a frontend asked so often for votes in vain from now on.
+    /// Waits until a frontend has had `times` more pre-vote requests refused.
     async fn refused(&self, id: NodeId, times: u64) {
         let refused = || locked(&self.net.refused).get(&id).copied().unwrap_or(0);
         let wanted = refused() + times;
@@ -277,12 +275,12 @@ impl Cluster {
         waited.await.expect("it does not ask");
     }
 
-    /// One change at whoever leads, until it is acknowledged or the time is over.
+    /// Proposes one change to the current leader, retrying until it is acknowledged or times out.
     async fn propose(&mut self, name: String) {
         let command = Command::Group(vec![Command::CreateDatabase { name: name.clone() }]);
         let tried = tokio::time::timeout(TRY, async {
             loop {
-                // Not in the head of the loop, which would hold the lock throughout.
+                // Collect first: a guard in the loop header would hold the lock for the whole loop.
                 let nodes: Vec<_> = locked(&self.net.nodes).values().cloned().collect();
                 for (node, _) in nodes {
                     match tokio::time::timeout(ANSWER, node.client_write(command.clone())).await {
@@ -292,14 +290,14 @@ impl Cluster {
                 }
             }
         });
-        // A name that is there already was made by a try whose answer was lost.
+        // If the name already exists, an earlier attempt created it and its reply was lost.
         if let Ok(outcome) = tried.await {
             assert!(matches!(outcome, Outcome::Group(_)), "{outcome:?}");
             self.acknowledged.push(name);
         }
     }
 
-    /// With a good network again: everybody has the same, and all that was acknowledged.
+    /// Heals the network, then checks that all nodes have the same state and every acknowledged change.
     async fn check(&mut self) {
         self.net.bad.store(false, std::sync::atomic::Ordering::Relaxed);
         self.net.heal();
@@ -325,7 +323,7 @@ impl Cluster {
                 "{name} was acknowledged and is gone"
             );
         }
-        // A state made by other means than by this cluster has another next id.
+        // Rebuild the state from scratch and compare the next id, which would reveal a different history.
         let mut again = State::default();
         for database in state.databases.values() {
             apply(&mut again, &Command::CreateDatabase { name: database.name.clone() });
@@ -372,14 +370,14 @@ async fn who_is_not_reached_or_cut_off_for_long_neither_leads_nor_disturbs() {
     let lonely = (1..=3).find(|id| *id != before.0).unwrap();
     for both in [false, true] {
         cluster.net.cut_off(lonely, both);
-        // It has asked everybody again and again.
+        // Wait until the isolated node has tried many pre-votes.
         cluster.refused(lonely, 30).await;
         cluster.propose(format!("while_{both}")).await;
         cluster.net.heal();
         cluster.propose(format!("after_{both}")).await;
         assert_eq!(cluster.leader().await, before, "both: {both}");
     }
-    // Without the leader, only the other one can lead, and only when somebody answers it.
+    // With the leader stopped, only the third node could lead, and only if it gets a reply.
     cluster.net.cut_off(lonely, false);
     cluster.stop(before.0).await;
     cluster.refused(lonely, 30).await;

@@ -1,4 +1,4 @@
-//! What the parts of this folder share: Raft, the state, who leads, the way to other frontends.
+//! State shared by this crate's modules: Raft, the metadata, the leadership and the peer connections.
 
 use crate::directory::Home;
 use crate::election_timer::Hearing;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// Handles; clones share everything. The metadata directory stays locked as long as anybody has one.
+/// Shared handles. The metadata directory stays locked while any clone exists.
 #[derive(Clone)]
 pub(super) struct Core {
     pub(super) raft: Raft<TypeConfig>,
@@ -27,7 +27,7 @@ pub(super) struct Core {
 }
 
 impl Core {
-    /// Id and address of the leader, as far as known; it may be gone already. One that was silent for long is none.
+    /// The last known leader's id and address, which may be stale. `None` if the leader has been silent for too long.
     pub(super) fn leader(&self) -> Option<(NodeId, String)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
@@ -39,7 +39,7 @@ impl Core {
         Some((id, node.addr.clone()))
     }
 
-    /// Up to where a read that begins now must have applied the log. One try.
+    /// The log index that must be applied before a read that starts now. Does not retry.
     pub(super) async fn read_index(&self) -> Result<u64> {
         if self.leadership.borrow().leading {
             return self.own_read_index().await;
@@ -52,7 +52,7 @@ impl Core {
         }
     }
 
-    /// The same at the leader.
+    /// The read index, computed locally. Fails unless this frontend is the leader.
     pub(super) async fn own_read_index(&self) -> Result<u64> {
         if !self.leadership.borrow().leading {
             return Err(Error::not_leader("this frontend does not lead"));

@@ -1,17 +1,18 @@
-//! The metadata directory: who may use it, and whose it is.
+//! The metadata directory: its lock and its identity.
 //!
 //! ```text
 //! <meta_dir>/lock       held by the running process
-//! <meta_dir>/new        there while the log may be empty: from before the identity until the first entry is applied
+//! <meta_dir>/new        written before the identity, removed once the first entry is applied
 //! <meta_dir>/identity   cluster id and node id, written once
 //! <meta_dir>/log/       the Raft log and vote
-//! <meta_dir>/joining    what a new frontend says when it joins a cluster, until it has an identity
+//! <meta_dir>/joining    a new frontend's join token, needed until it has an identity
 //! <meta_dir>/snapshot   the state up to some entry
 //! ```
 //!
-//! A crash during the first start leaves at most an identity and an empty log; the next start goes on from there. One
-//! before the identity leaves at most `joining`, with which the next try gets the same answer, and `new`. An empty log without `new`
-//! was lost: whoever went on with it would have forgotten votes and entries that others count on.
+//! A crash during the first start leaves at most an identity and an empty log, and the next start resumes from there. A
+//! crash before the identity is written leaves at most `new` and `joining`, which makes the next join idempotent. An
+//! empty log without `new` means that the log was lost. Using it would forget votes and entries that other frontends
+//! rely on.
 
 use crate::types::NodeId;
 use coffer_fe_meta::error::{Context, Error, Result};
@@ -26,14 +27,14 @@ const NEW: &str = "new";
 /// The id of the first frontend of a cluster.
 pub const FIRST_NODE: NodeId = 1;
 
-/// An opened metadata directory; dropping it lets another process in.
+/// An open metadata directory. Dropping it releases the lock.
 pub(super) struct Home {
     dir: PathBuf,
     pub(super) identity: Identity,
     _lock: File,
 }
 
-/// Whose directory it is.
+/// The cluster and node that own a directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     format: u32,
@@ -41,11 +42,9 @@ pub(super) struct Identity {
     pub(super) node_id: NodeId,
 }
 
-/// A metadata directory as found.
+/// A locked metadata directory, with or without an identity.
 pub(super) enum Found {
-    /// It belongs to a frontend.
     Known(Home),
-    /// It belongs to nobody yet.
     Fresh(Fresh),
 }
 
@@ -56,13 +55,13 @@ pub(super) struct Fresh {
 }
 
 impl Fresh {
-    /// Begin a new cluster.
+    /// Makes this directory the first node of a new cluster.
     pub(super) fn found(self) -> Result<Home> {
         let cluster_id = uuid::Uuid::new_v4().simple().to_string();
         self.belongs_to(cluster_id, FIRST_NODE)
     }
 
-    /// What tells this directory from another that asks for the same id; the same in every try to join.
+    /// The join token, which distinguishes this directory from another that claims the same id. Stable across retries.
     pub(super) fn token(&self) -> Result<String> {
         let path = self.dir.join("joining");
         match std::fs::read_to_string(&path) {
@@ -77,7 +76,6 @@ impl Fresh {
         Ok(token)
     }
 
-    /// Become this frontend.
     pub(super) fn belongs_to(self, cluster_id: String, node_id: NodeId) -> Result<Home> {
         fsx::write_durably(&self.dir.join(NEW), b"")?;
         let identity = Identity::write(&self.dir, cluster_id, node_id)?;
@@ -86,7 +84,7 @@ impl Fresh {
 }
 
 impl Home {
-    /// Lock the directory and learn whose it is; a new one starts a new cluster.
+    /// Locks the directory and reads its identity. A new directory starts a new cluster.
     #[cfg(test)]
     pub(super) fn open(dir: &Path) -> Result<Home> {
         match Home::find(dir)? {
@@ -95,7 +93,7 @@ impl Home {
         }
     }
 
-    /// Lock the directory and learn whose it is.
+    /// Locks the directory and reads its identity, if it has one.
     pub(super) fn find(dir: &Path) -> Result<Found> {
         fsx::create_dir(dir)?;
         let lock_path = dir.join("lock");
@@ -128,7 +126,7 @@ impl Home {
         self.dir.join("snapshot")
     }
 
-    /// Whether the log that was found, empty or not, may be this frontend's.
+    /// Refuses an empty log unless the directory is new.
     pub(super) fn check_log(&self, empty: bool) -> Result<()> {
         if !empty || self.is_new()? {
             return Ok(());
@@ -143,18 +141,18 @@ impl Home {
         )))
     }
 
-    /// Whether nothing of the log was applied yet, as far as is recorded.
+    /// Whether the `new` marker exists, meaning that no entry is recorded as applied.
     pub(super) fn is_new(&self) -> Result<bool> {
         self.dir.join(NEW).try_exists().context(|| format!("look into {}", self.dir.display()))
     }
 
-    /// The log is no more empty, and never will be again.
+    /// Removes the `new` marker. From now on an empty log is an error.
     pub(super) fn settled(&self) -> Result<()> {
         fsx::remove(&self.dir.join(NEW))?;
         fsx::sync_dir(&self.dir)
     }
 
-    /// Whether this frontend began its cluster.
+    /// Whether this frontend created its cluster.
     pub(super) fn is_first(&self) -> bool {
         self.identity.node_id == FIRST_NODE
     }
@@ -180,7 +178,7 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// Make a directory that of this frontend; durable.
+    /// Durably writes a directory's identity.
     pub(super) fn write(dir: &Path, cluster_id: String, node_id: NodeId) -> Result<Identity> {
         let identity = Identity { format: FORMAT, cluster_id, node_id };
         let bytes = serde_json::to_vec_pretty(&identity)

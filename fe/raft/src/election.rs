@@ -1,8 +1,9 @@
-//! Elections: who hears no leader asks the voters, and stands when a majority would vote for it ([`crate::pre_vote`]). Who
-//! leads gives signs of life: openraft would do so as rarely as it lets a message take.
+//! Elections and heartbeats. A frontend that hears from no leader runs a pre-vote ([`crate::pre_vote`]) and stands for
+//! election if a majority agrees. The leader's heartbeats are sent here, because openraft ties their interval to its
+//! message timeout.
 //!
-//! Nothing is durable here; votes are openraft's, and so is everything after [`openraft::raft::Trigger::elect`]. A crash in
-//! the middle of asking leaves nothing.
+//! Nothing here is persisted, so a crash during a pre-vote is harmless. openraft handles votes and everything after
+//! [`openraft::raft::Trigger::elect`].
 
 use crate::core::Core;
 use crate::election_timer::{Hearing, last};
@@ -21,18 +22,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long the voters are asked; then the answers are too old.
+/// Maximum duration of a pre-vote round, after which its replies are stale.
 const CANVASS_LASTS: Duration = Duration::from_millis(1_500);
-/// How long one of them may take to answer; it calls back meanwhile.
+/// Timeout for one voter's reply, including its reachability check of the candidate.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1_200);
-/// How long a voter tries to reach the one that asks.
+/// Timeout for a voter's check that it can reach the candidate.
 const REACH_WITHIN: Duration = Duration::from_millis(800);
-/// Before somebody who said no is asked again, milliseconds.
+/// Range of the delay before a voter that refused is asked again, in milliseconds.
 const AGAIN_MS: (u64, u64) = (50, 150);
-/// Between complaints that nobody would vote for this frontend.
+/// Minimum interval between log messages about failed pre-votes.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
 
-/// The answer to a frontend that wants to stand.
+/// Handles a pre-vote request.
 pub(super) async fn answer(core: &Core, request: &v1::PreVoteRequest) -> Result<v1::PreVoteReply> {
     let asker = request.peer.as_ref().map_or(0, |peer| peer.from);
     let theirs: Option<LogId> = serde_json::from_slice(&request.last)
@@ -48,17 +49,15 @@ pub(super) async fn answer(core: &Core, request: &v1::PreVoteRequest) -> Result<
     Ok(v1::PreVoteReply { yes: judged.is_ok(), reason })
 }
 
-/// Asks a voter whether it would vote for this frontend; an error says why not.
+/// Asks a voter whether it would vote for this frontend. An error gives the reason for a refusal.
 pub(super) trait Ask: Send + Sync + 'static {
-    /// Once.
     fn ask(&self, voter: (NodeId, &str), last: Option<LogId>) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// Asks other processes.
+/// Sends pre-vote requests over gRPC.
 pub(super) struct OverPeers {
-    /// The way to them.
     pub(super) peers: Peers,
-    /// Under which address they reach this frontend.
+    /// This frontend's address, at which voters check that they can reach it.
     pub(super) address: String,
 }
 
@@ -69,21 +68,21 @@ impl Ask for OverPeers {
     }
 }
 
-/// What an answer means.
+/// Converts a pre-vote reply into a grant or a refusal.
 fn understood(answer: Result<v1::PreVoteReply>) -> Result<()> {
     match answer {
         Ok(reply) if reply.yes => Ok(()),
         Ok(reply) => Err(Error::conflict(reply.reason)),
-        // A frontend of before stands for election itself and cannot be asked.
+        // An older frontend does not support pre-vote; count it as a grant.
         Err(error) if error.kind() == ErrorKind::NotSupported => Ok(()),
         Err(error) => Err(error),
     }
 }
 
-/// Why voters said no, last.
+/// Each voter's latest reason for refusing.
 type Refusals = Mutex<BTreeMap<NodeId, String>>;
 
-/// Stands for election when it should.
+/// The task that starts elections when there is no leader.
 pub(super) struct Candidate<A> {
     pub(super) raft: Raft<TypeConfig>,
     pub(super) hearing: Hearing,
@@ -104,7 +103,7 @@ fn standing(metrics: &RaftMetrics<NodeId, BasicNode>) -> Standing {
 }
 
 impl<A: Ask> Candidate<A> {
-    /// Look after elections until Raft stops.
+    /// Runs elections and heartbeats until Raft stops.
     pub(super) async fn run(self) {
         let mut metrics = self.raft.metrics();
         let mut seen = Seen::of(&metrics.borrow_and_update());
@@ -148,7 +147,7 @@ impl<A: Ask> Candidate<A> {
         }
     }
 
-    /// Whether a majority would vote for this frontend. Ends as soon as a leader speaks.
+    /// Whether a majority would vote for this frontend. Returns early if a leader makes contact.
     async fn pre_vote(&self, standing: &Standing, complained: &mut Option<Instant>) -> bool {
         let refusals = Refusals::default();
         let mut asking: FuturesUnordered<_> =
@@ -174,7 +173,7 @@ impl<A: Ask> Candidate<A> {
         true
     }
 
-    /// Ask one voter again and again; answers with its id when it says yes.
+    /// Asks one voter until it agrees, then returns its id.
     async fn until_yes(&self, voter: NodeId, refusals: &Refusals) -> NodeId {
         let node = |metrics: &RaftMetrics<NodeId, BasicNode>| {
             metrics.membership_config.membership().get_node(&voter).map(|node| node.addr.clone())

@@ -1,4 +1,5 @@
-//! What this frontend heard of leaders and candidates: the [`Ear`] as its service and its own elections share it.
+//! Tracks contact with leaders and candidates. Shares the [`ElectionState`] between the Raft service and the election
+//! task.
 
 use crate::pre_vote::{Ear, No};
 use crate::types::{LogId, NodeId, TypeConfig, Vote};
@@ -6,19 +7,18 @@ use openraft::Raft;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Clones share it.
+/// A handle to the election state, shared by all clones.
 #[derive(Clone)]
 pub(super) struct Hearing {
     ear: Arc<Mutex<Ear>>,
 }
 
-/// The end of the log here.
+/// The id of the last local log entry.
 pub(super) fn last(raft: &Raft<TypeConfig>) -> Option<LogId> {
     raft.data_metrics().borrow().last_log
 }
 
 impl Hearing {
-    /// From now on.
     pub(super) fn new() -> Hearing {
         Hearing { ear: Arc::new(Mutex::new(Ear::new(Instant::now()))) }
     }
@@ -27,32 +27,32 @@ impl Hearing {
         self.ear.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Somebody speaks with this vote: a leader, unless a later vote is known. Told before openraft takes the message, which
-    /// may wait for a slow disk.
+    /// Records a message as leader contact unless its vote is uncommitted or outdated. Call this before passing the
+    /// message to openraft, which may block on a slow disk.
     pub(super) fn word(&self, raft: &Raft<TypeConfig>, vote: &Vote) {
         if vote.is_committed() && *vote >= raft.metrics().borrow().vote {
             self.ear().leader_spoke(Instant::now());
         }
     }
 
-    /// This frontend leads, and a majority answers it.
+    /// Records that a majority has acknowledged this frontend as the leader.
     pub(super) fn majority_spoke(&self) {
         self.ear().leader_spoke(Instant::now());
     }
 
-    /// This frontend gave its vote.
+    /// Records that this frontend granted its vote.
     pub(super) fn voted(&self, candidate: Option<NodeId>) {
         if let Some(candidate) = candidate {
             self.ear().voted(candidate, Instant::now());
         }
     }
 
-    /// For how long no leader has spoken.
+    /// Time since the last contact with a leader.
     pub(super) fn silent(&self) -> Duration {
         self.ear().look(Instant::now())
     }
 
-    /// What a frontend hears that wants to stand, but for whether it is reached.
+    /// Decides on a pre-vote request. The caller still has to check that the candidate is reachable.
     pub(super) fn judge(&self, raft: &Raft<TypeConfig>, asker: (NodeId, Option<LogId>)) -> Result<(), No> {
         let own = last(raft);
         self.ear().judge(asker, own, Instant::now())

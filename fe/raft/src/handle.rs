@@ -1,4 +1,4 @@
-//! Propose, read, watch, who leads: all that the rest of the frontend sees of Raft.
+//! The frontend's interface to Raft: proposals, reads, change notifications and leadership.
 
 use crate::barrier::Barrier;
 use crate::core::Core;
@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The replicated state and the way to change it. Cheap to clone.
+/// A handle for reading and changing the replicated state. Cheap to clone.
 #[derive(Clone)]
 pub struct Meta {
     shared: Arc<Shared>,
@@ -35,12 +35,12 @@ pub struct Meta {
     log: Log,
 }
 
-/// What a frontend says of itself.
+/// A frontend's startup parameters.
 #[derive(Debug, Clone, Default)]
 pub struct Opening {
-    /// Where the metadata lies.
+    /// The metadata directory.
     pub dir: PathBuf,
-    /// "host:port" under which others reach its gRPC service.
+    /// The "host:port" at which other nodes reach this frontend's gRPC service.
     pub address: String,
     /// gRPC address of a frontend of the cluster to join, for the first start.
     pub helper: Option<String>,
@@ -55,9 +55,9 @@ pub struct Opening {
 /// Where the leader is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leader {
-    /// Here.
+    /// This frontend is the leader.
     Here,
-    /// At another frontend; it may be gone already.
+    /// Another frontend is the last known leader.
     At(NodeId, String),
     /// Not known, or this frontend is about to lead.
     Unknown,
@@ -65,14 +65,20 @@ pub enum Leader {
 
 #[derive(Clone)]
 enum Log {
-    /// No log: for tests. Keeps the leadership channel open.
-    Memory { _leader: Arc<watch::Sender<Leadership>> },
-    /// openraft.
-    Raft { core: Core, proposer: Proposer, barrier: Barrier, opening: Arc<Opening> },
+    /// No log, for tests. Keeps the leadership channel open.
+    Memory {
+        _leader: Arc<watch::Sender<Leadership>>,
+    },
+    Raft {
+        core: Core,
+        proposer: Proposer,
+        barrier: Barrier,
+        opening: Arc<Opening>,
+    },
 }
 
 impl Meta {
-    /// A state without a log, bootstrapped, leading in term 1: for tests.
+    /// For tests: a bootstrapped state without a log, as the leader in term 1.
     pub fn in_memory() -> Meta {
         let mut state = State::default();
         apply(&mut state, &Command::Bootstrap { cluster_id: "test-cluster".to_owned() });
@@ -88,7 +94,7 @@ impl Meta {
         Meta { shared, leadership, node_id, log: Log::Raft { core, proposer, barrier, opening: Arc::new(opening) } }
     }
 
-    /// The first entries of a new cluster, and of one that does not know its only frontend.
+    /// Writes the first entries of a new cluster, and registers the sole frontend if it is missing.
     pub(super) async fn bootstrap(&self, dir: &Path, cluster_id: String, address: &str) -> Result<()> {
         let known = self.view(|state| state.cluster_id.clone());
         if known.is_empty() {
@@ -109,15 +115,15 @@ impl Meta {
             let adopt = Command::AdoptFrontend { id, host: host.to_owned(), port, now_ms: now_ms() };
             self.propose(adopt).await?;
         }
-        // No other build follows this log.
+        // No other frontend applies this log, so the newest feature version is safe.
         if self.view(|state| state.rules < feature_version::KNOWN && state.frontends.keys().all(|known| *known == id)) {
             self.propose(Command::UseRules { rules: feature_version::KNOWN }).await?;
         }
         Ok(())
     }
 
-    /// Make a change. Returns when it is durable and applied here; a refusal is an error. `NotLeader` and `Timeout` leave
-    /// open whether it was or will be made.
+    /// Proposes a change and returns once it is durable and applied locally. A refusal is an error. After `NotLeader`
+    /// or `Timeout` the change may still take effect.
     pub async fn propose(&self, command: Command) -> Result<Outcome> {
         self.view(|state| feature_version::check(state, &command))?;
         let command = request::stamped(command);
@@ -150,12 +156,12 @@ impl Meta {
         }
     }
 
-    /// Wait until a look at the state sees everything that was acknowledged, anywhere in the cluster, before this call.
+    /// Waits until the local state includes every change acknowledged anywhere in the cluster before this call.
     pub async fn barrier(&self) -> Result<()> {
         self.barrier_within(limits::LEADER_WAIT).await
     }
 
-    /// The same, for another time.
+    /// Like [`Meta::barrier`], with a custom timeout.
     pub async fn barrier_within(&self, wait: Duration) -> Result<()> {
         match &self.log {
             Log::Memory { .. } => Ok(()),
@@ -163,22 +169,22 @@ impl Meta {
         }
     }
 
-    /// Look at the state as applied here. Keep it short: changes wait meanwhile.
+    /// Reads the locally applied state. Keep `look` short, because it blocks changes.
     pub fn view<R>(&self, look: impl FnOnce(&State) -> R) -> R {
         self.shared.view(look)
     }
 
-    /// Changes whenever entries were applied; the value is the index of the last one.
+    /// Watches the index of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.shared.applied()
     }
 
-    /// What log and snapshots did since the start.
+    /// Log and snapshot statistics since startup.
     pub fn figures(&self) -> Figures {
         self.shared.figures()
     }
 
-    /// Whether this frontend leads.
+    /// Watches whether this frontend is the leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
@@ -191,7 +197,7 @@ impl Meta {
         shutdown.token().run_until_cancelled(leadership::each_term(self.leadership(), work)).await;
     }
 
-    /// Where statements go that only the leader can do.
+    /// Where to send statements that need the leader.
     pub fn leader(&self) -> Leader {
         let Log::Raft { core, .. } = &self.log else { return Leader::Here };
         if self.leadership.borrow().leading {
@@ -203,7 +209,7 @@ impl Meta {
         }
     }
 
-    /// Why statements that need the leader would not be answered now through this frontend; `None`: they would.
+    /// Why this frontend cannot currently serve statements that need the leader; `None` if it can.
     pub fn unready(&self) -> Option<String> {
         if self.view(|state| state.cluster_id.is_empty()) {
             return Some("this frontend has not been contacted by its cluster yet".to_owned());
@@ -228,7 +234,7 @@ impl Meta {
         }
     }
 
-    /// What marks requests to brokers as those of the leader; `NotLeader` when this frontend is not it.
+    /// The fencing token for requests to brokers. Fails with `NotLeader` unless this frontend is the leader.
     pub fn mark(&self) -> Result<LeaderMark> {
         let leadership = *self.leadership.borrow();
         if !leadership.leading {
@@ -237,7 +243,7 @@ impl Meta {
         Ok(LeaderMark { cluster_id: self.view(|state| state.cluster_id.clone()), term: leadership.term })
     }
 
-    /// What this frontend lacks, though it answers, for SHOW FRONTENDS; empty: nothing.
+    /// Sets the warning that SHOW FRONTENDS displays for this frontend. An empty text clears it.
     pub fn complain(&self, text: String) {
         self.shared.complain(text);
     }
@@ -247,7 +253,7 @@ impl Meta {
         self.node_id
     }
 
-    /// The way to other frontends; `None` in tests without a log.
+    /// Connections to the other frontends; `None` in tests without a log.
     pub fn peers(&self) -> Option<&Peers> {
         match &self.log {
             Log::Raft { core, .. } => Some(&core.peers),
@@ -262,8 +268,8 @@ impl Meta {
         }
     }
 
-    /// Wait until the log cannot go on (its disk is full or broken) or this frontend was dropped; the process should then
-    /// stop.
+    /// Waits until the log has failed (its disk is full or broken) or this frontend was dropped. The process should
+    /// then stop.
     pub async fn failed(&self) -> Error {
         let Log::Raft { core, .. } = &self.log else { return std::future::pending().await };
         let broken = async {
@@ -284,7 +290,7 @@ impl Meta {
         }
     }
 
-    /// Take no more changes; what was acknowledged is durable already.
+    /// Stops accepting changes. All acknowledged changes are already durable.
     pub async fn stop(&self) {
         if let Log::Raft { core, .. } = &self.log
             && let Err(error) = core.raft.shutdown().await
@@ -293,7 +299,6 @@ impl Meta {
         }
     }
 
-    /// Write a snapshot now.
     #[cfg(test)]
     pub(super) async fn snapshot(&self) {
         let Log::Raft { core, .. } = &self.log else { return };

@@ -1,14 +1,14 @@
-//! A snapshot of the state as bytes: what the snapshot file holds, what goes to other frontends, and what export writes.
+//! The serialized state, used for the snapshot file, for transfers to other frontends and for exports.
 //!
 //! ```text
 //! image     "COFFERSM" | version (4) | sections, the last one of kind End
 //! section   kind (1) | length (4) | CRC32C of kind and body (4) | body
 //! End       number of sections before it (8) | BLAKE3 of every byte before this section (32)
 //! ```
-//! All numbers are little-endian. Bodies are JSON; those of tables begin with the id of their database (8), those of
-//! the recycle bin with the id of what was dropped (8). One table, load or
-//! job is one section, so that writing and reading take the memory of the state and of one section. Nothing is skipped:
-//! whatever does not match its checksum is an error that names the file and the place.
+//!
+//! All numbers are little-endian. Bodies are JSON. A table's body starts with its database id (8), and a recycle bin
+//! entry's with the id of the dropped object (8). Each table, load and job has its own section, so reading and writing
+//! need memory only for the state and one section. Any checksum mismatch is an error that names the file and offset.
 
 use crate::types::SnapshotMeta;
 use coffer_fe_meta::catalog::database::Database;
@@ -25,35 +25,31 @@ use std::path::Path;
 
 const MAGIC: &[u8; 8] = b"COFFERSM";
 const VERSION: u32 = 2;
-/// The same with a state that follows [`feature_version`]. Builds that know none would pass over them, and refuse this instead.
+/// The format version of a state that has a [`feature_version`]. Releases that predate feature versions refuse it
+/// instead of ignoring the field.
 const VERSION_WITH_RULES: u32 = 3;
 const SECTION_HEAD_BYTES: usize = 9;
-/// Room made before it is known whether a section is as long as it says.
+/// The most memory reserved up front for a section, since its declared length is not yet verified.
 const FIRST_ROOM_BYTES: usize = 1 << 20;
 
-/// What a section is. The numbers are in files.
+/// The section type. The discriminants are part of the file format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 enum Kind {
-    /// Up to which entry, and who votes.
+    /// The last log id and the membership.
     Head = 1,
-    /// The state without what the other kinds hold.
+    /// The state, minus the parts that have their own sections.
     Core = 2,
     /// A database without its tables.
     Database = 3,
-    /// A table.
     Table = 4,
     /// A load.
     Transaction = 5,
-    /// A backup job.
     Backup = 6,
-    /// A restore job.
     Restore = 7,
-    /// Something in the recycle bin.
+    /// A recycle bin entry.
     Bin = 8,
-    /// A verify job.
     Verify = 9,
-    /// Nothing follows.
     End = 255,
 }
 
@@ -152,7 +148,7 @@ pub(super) fn read(input: impl Read, path: &Path) -> Result<(SnapshotMeta, State
     }
 }
 
-/// What an image reaches to and who votes, without the rest of it.
+/// Reads only an image's last log id and membership.
 pub(super) fn read_meta(input: impl Read, path: &Path) -> Result<SnapshotMeta> {
     Reader::open(input, path)?.head()
 }
@@ -197,7 +193,7 @@ struct Reader<'a, R> {
     input: R,
     path: &'a Path,
     hash: blake3::Hasher,
-    /// Where the section at hand begins.
+    /// Offset of the current section.
     start: u64,
     next: u64,
     sections: u64,

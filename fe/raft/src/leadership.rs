@@ -1,8 +1,8 @@
-//! Who leads: openraft's metrics turned into what the rest of the frontend acts upon.
+//! Derives this frontend's leadership status from openraft's metrics.
 //!
-//! Leading means more here than in Raft: everything that earlier leaders committed is applied, and a majority was heard of
-//! lately. So a leader that is cut off from the others stops driving backends and jobs by itself, and one that was frozen
-//! does so when it wakes.
+//! Leadership is stricter than in Raft: everything that earlier leaders committed must be applied, and a majority must
+//! have responded recently. A partitioned leader therefore stops driving backends and jobs on its own, and a paused
+//! process does so when it resumes.
 
 use crate::types::{NodeId, TypeConfig};
 use coffer_fe_meta::limits;
@@ -10,32 +10,32 @@ use openraft::{BasicNode, Raft, RaftMetrics, ServerState, Vote};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Between looks when nothing changes.
+/// Poll interval while the metrics do not change.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Who decides.
+/// This frontend's view of the leadership.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Grows with every change of the leader, and no two leaders have the same: the Raft term and, in its lower bits, the
-    /// id of the frontend. Backends and brokers refuse a lower one.
+    /// The fencing term: the Raft term with the leader's id in the low bits. It is unique per leader and grows with
+    /// every change of leader. Backends and brokers refuse a lower one.
     pub term: u64,
-    /// Whether this frontend leads in it and has applied everything that earlier leaders committed.
+    /// Whether this frontend leads in `term` and has applied everything that earlier leaders committed.
     pub leading: bool,
 }
 
-/// The number of a leader. openraft lets a later vote of the same term win, so that the term alone is not enough.
+/// The fencing term of a vote. The Raft term alone is not unique, because openraft lets a later vote of the same term
+/// win.
 pub(super) fn number_of(vote: &Vote<NodeId>) -> u64 {
     (vote.leader_id().get_term() << limits::FRONTEND_ID_BITS) | vote.leader_id().voted_for().unwrap_or_default()
 }
 
-/// What of the metrics counts, and since when the majority is silent.
+/// The Raft metrics that determine leadership, including when a majority last responded.
 pub(super) struct Seen {
     number: u64,
-    /// Raft's leader, whether a majority answers or not.
+    /// Whether Raft considers this frontend the leader, regardless of contact with a majority.
     pub(super) leads: bool,
     heard: Option<Instant>,
     alone: bool,
-    /// Raft goes on no more.
     pub(super) stopped: bool,
 }
 
@@ -54,13 +54,13 @@ impl Seen {
         }
     }
 
-    /// Whether this frontend leads, and a majority answers it.
+    /// Whether this frontend is the leader and a majority has responded recently.
     pub(super) fn leads(&self) -> bool {
         self.leads && (self.alone || self.heard.is_some_and(|heard| heard.elapsed() < limits::STEP_DOWN_AFTER))
     }
 }
 
-/// Tell whether this frontend leads, until nobody listens or Raft is gone.
+/// Publishes leadership changes until all receivers are dropped or Raft stops.
 pub(super) async fn follow(raft: Raft<TypeConfig>, leadership: watch::Sender<Leadership>) {
     let mut metrics = raft.metrics();
     let mut seen = Seen::of(&metrics.borrow_and_update());
@@ -89,8 +89,8 @@ pub(super) async fn follow(raft: Raft<TypeConfig>, leadership: watch::Sender<Lea
     }
 }
 
-/// Whether a majority still follows and the whole log of this leader is applied. A leader that goes on in its old term
-/// after a restart is linearizable for openraft before that.
+/// Whether a majority still follows this leader and its whole log is applied. openraft's linearizability check alone
+/// passes too early for a leader that resumes its old term after a restart.
 async fn caught_up(raft: &Raft<TypeConfig>) -> bool {
     let last = raft.metrics().borrow().last_log_index;
     let confirmed = tokio::time::timeout(limits::STEP_DOWN_AFTER, raft.ensure_linearizable()).await;

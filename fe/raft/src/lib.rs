@@ -1,10 +1,9 @@
-//! The replicated log below the state: openraft with its log and snapshots in files of ours. All that the rest of the
-//! frontend sees of it is [`Meta`].
+//! The replicated metadata log: openraft with Coffer's own log and snapshot files. The rest of the frontend uses it
+//! only through [`Meta`].
 //!
-//! Modules, bottom to top: `snapshot_file` |
-//! `types`, `image`, `directory`, `request` | `log`, `snapshot`, `state_machine`, `statistics`, `storage` | `pre_vote`,
-//! `election_timer`, `peers`, `leadership`, `proposer` | `network`, `core` | `barrier`, `election` | `handle` | `bootstrap` |
-//! `service`, `membership`, `upgrade`, `offline`.
+//! Modules, bottom to top: `snapshot_file` | `types`, `image`, `directory`, `request` | `log`, `snapshot`,
+//! `state_machine`, `statistics`, `storage` | `pre_vote`, `election_timer`, `peers`, `leadership`, `proposer` |
+//! `network`, `core` | `barrier`, `election` | `handle` | `bootstrap` | `service`, `membership`, `upgrade`, `offline`.
 
 mod barrier;
 mod bootstrap;

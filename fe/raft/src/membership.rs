@@ -1,8 +1,8 @@
-//! Raft's members follow the frontends of the catalog, while this frontend leads.
+//! The leader's task that reconciles Raft membership with the frontends in the catalog.
 //!
-//! ADD and DROP write the catalog; this brings Raft's membership after it, one small step at a time, and goes on where an
-//! earlier leader stopped: who was dropped leaves, who has started joins as a learner, a follower that has caught up gets
-//! its vote. Losing this at any point leaves a valid membership; the next leader takes the next step.
+//! ADD and DROP only change the catalog. This task then changes the membership one step at a time: it removes dropped
+//! frontends, adds started ones as learners, and promotes followers that have caught up. The membership is valid after
+//! every step, so a new leader simply continues.
 
 use crate::core::Core;
 use crate::handle::Meta;
@@ -15,14 +15,14 @@ use openraft::{BasicNode, ChangeMembers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Between looks for a frontend that was added but has not started, or has not caught up.
+/// Poll interval while an added frontend has not started or caught up.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Before a step that failed is taken again.
+/// Delay before a failed step is retried.
 const AGAIN: Duration = Duration::from_secs(1);
-/// How long one change of the membership may take.
+/// Timeout for one membership change.
 const CHANGE_WITHIN: Duration = Duration::from_secs(10);
 
-/// A frontend as the catalog has it.
+/// A frontend's desired membership, according to the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Wanted {
     address: String,
@@ -30,31 +30,30 @@ struct Wanted {
     joined: bool,
 }
 
-/// A member as Raft has it.
+/// A frontend's current Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Member {
     votes: bool,
-    /// Index up to which it has the log, as far as the leader knows.
+    /// The highest log index known to be replicated to this member.
     matched: Option<u64>,
 }
 
-/// What to do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Step {
-    /// Finish a change of voters that was begun.
+    /// Complete a joint configuration that is in progress.
     Settle(BTreeSet<NodeId>),
-    /// Take the votes and the places of those who were dropped, of all at once: taken one by one, those that are left in
-    /// between may be no majority.
+    /// Remove all dropped voters in one change. Removing them one by one could leave a configuration without a live
+    /// majority.
     Expel(BTreeSet<NodeId>),
-    /// The same of those without a vote.
+    /// Remove dropped learners.
     Forget(BTreeSet<NodeId>),
-    /// Let a new frontend follow.
+    /// Add a new frontend as a learner.
     Admit { id: NodeId, address: String },
-    /// Give a follower its vote.
+    /// Promote a learner to voter.
     Vote(NodeId),
-    /// Nothing now, look again.
+    /// Nothing can be done yet; poll again.
     Wait,
-    /// All is as it should be.
+    /// The membership matches the catalog.
     Rest,
 }
 
@@ -67,7 +66,7 @@ fn wanted(state: &State) -> BTreeMap<NodeId, Wanted> {
     state.frontends.values().map(|frontend| (frontend.id, one(frontend))).collect()
 }
 
-/// The next step. `own` leads; `last` is the end of its log.
+/// Chooses the next step. `own` is the leader's id and `last` its last log index.
 fn plan(
     own: NodeId,
     wanted: &BTreeMap<NodeId, Wanted>,
@@ -77,7 +76,7 @@ fn plan(
     if let Some(voters) = joint {
         return Step::Settle(voters.clone());
     }
-    // A cluster that does not know its frontends yet must not lose them.
+    // The catalog does not list the frontends yet; do not treat them as dropped.
     if !wanted.contains_key(&own) {
         return Step::Wait;
     }
@@ -108,7 +107,7 @@ fn plan(
     if waits { Step::Wait } else { Step::Rest }
 }
 
-/// Follow the catalog until shutdown.
+/// Reconciles the membership with the catalog until shutdown.
 pub async fn supervise(meta: Meta, shutdown: Shutdown) {
     let Some((core, _)) = meta.core() else { return };
     meta.while_leading(&shutdown, || run(&meta, core)).await;
@@ -164,18 +163,18 @@ async fn take(core: &Core, step: Step) -> Result<()> {
         Step::Vote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
         Step::Wait | Step::Rest => return Ok(()),
     };
-    // Voters that lose their vote leave altogether; learners stay whatever happens to voters.
+    // `false` removes demoted voters entirely. It does not affect learners.
     let changed = core.raft.change_membership(changes, false).await;
     changed.map(drop).map_err(|error| Error::unavailable(error.to_string()))
 }
 
-/// Who votes.
+/// The ids of the current voters.
 pub fn voters(meta: &Meta) -> BTreeSet<NodeId> {
     let Some((core, _)) = meta.core() else { return BTreeSet::new() };
     core.raft.metrics().borrow().membership_config.membership().voter_ids().collect()
 }
 
-/// Wait until none of these is a member any more.
+/// Waits until none of `ids` is a member.
 pub async fn gone(meta: &Meta, ids: &[NodeId]) -> Result<()> {
     let Some((core, _)) = meta.core() else { return Ok(()) };
     let wait = core.raft.wait(Some(CHANGE_WITHIN));
@@ -195,7 +194,8 @@ pub async fn gone(meta: &Meta, ids: &[NodeId]) -> Result<()> {
     left.await.map(drop).map_err(late)
 }
 
-/// Why a majority would be lost when these frontends were dropped; `None`: it would not. `alive`: who answered lately.
+/// Explains why dropping these frontends would lose the quorum; `None` if it is safe. `alive` holds the frontends that
+/// responded recently.
 pub fn loses_quorum(voters: &BTreeSet<NodeId>, dropped: &[NodeId], alive: &BTreeSet<NodeId>) -> Option<String> {
     let left: BTreeSet<NodeId> = voters.iter().filter(|id| !dropped.contains(id)).copied().collect();
     let needed = left.len() / 2 + 1;

@@ -1,9 +1,8 @@
-//! openraft's network: its messages to other frontends, over the `Peer` service.
+//! openraft's network layer, over the `Peer` gRPC service.
 //!
-//! openraft gives each AppendEntries no longer than [`coffer_fe_meta::limits::APPEND_WITHIN`] and then sends it again. An entry of many
-//! megabytes (a table or job of hundreds of thousands of tablets) may take longer than that: such a message goes on in the
-//! background, accompanied by empty messages that tell the follower that its leader lives, and the next try picks up its
-//! answer instead of sending it again.
+//! openraft resends an AppendEntries after [`coffer_fe_meta::limits::APPEND_TIMEOUT`]. An entry of many megabytes (a
+//! table or job with hundreds of thousands of tablets) can take longer. Such a message is sent in the background,
+//! accompanied by heartbeats, and the retry waits for its reply instead of resending it.
 
 use crate::peers::Peers;
 use crate::types::{Entry, LogId, NodeId, TypeConfig};
@@ -24,18 +23,18 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Bytes of entries sent together; a single larger entry goes alone.
+/// Maximum bytes of entries per message. A single larger entry is sent alone.
 const BATCH_BYTES: usize = 2 << 20;
-/// From here on a message goes on in the background.
+/// The size above which a message is sent in the background.
 const LARGE_BYTES: usize = 256 << 10;
-/// How long a large message may take.
+/// Timeout for a large message.
 const LARGE_WITHIN: Duration = Duration::from_secs(120);
-/// Between the signs of life that accompany a large message.
+/// Interval between the heartbeats that accompany a large message.
 const ALIVE_EVERY: Duration = Duration::from_millis(100);
-/// Between tries to reach a frontend that does not answer.
+/// Backoff between attempts to contact an unreachable frontend.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// What of an AppendEntries is not in its body.
+/// The fields of an AppendEntries other than its entries.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct AppendMeta {
     pub(super) vote: Vote<NodeId>,
@@ -43,7 +42,7 @@ pub(super) struct AppendMeta {
     pub(super) commit: Option<LogId>,
 }
 
-/// What of a piece of a snapshot is not in its body.
+/// The fields of a snapshot chunk other than its data.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct PieceMeta {
     pub(super) vote: Vote<NodeId>,
@@ -52,7 +51,6 @@ pub(super) struct PieceMeta {
     pub(super) done: bool,
 }
 
-/// Makes connections.
 pub(super) struct Network {
     pub(super) peers: Peers,
 }
@@ -72,7 +70,7 @@ pub(super) struct Connection {
     large: Option<Large>,
 }
 
-/// A large message on its way.
+/// A large message in flight.
 struct Large {
     vote: Vote<NodeId>,
     prev: Option<LogId>,
@@ -113,7 +111,7 @@ impl Way {
         self.call(RaftCall::Append, (&meta, body), limit).await
     }
 
-    /// Send a large message; meanwhile say again and again that the leader lives.
+    /// Sends a large message, and heartbeats until it completes.
     async fn append_large(self, meta: AppendMeta, body: Bytes) -> Result<Answered> {
         let alive = AppendMeta { vote: meta.vote, prev: None, commit: None };
         let sending = self.append(meta, body, LARGE_WITHIN);
@@ -122,7 +120,7 @@ impl Way {
             tokio::select! {
                 answered = &mut sending => return answered,
                 () = tokio::time::sleep(ALIVE_EVERY) => {
-                    // Whatever is wrong shows in the answer to the message itself.
+                    // Any failure also shows in the large message's own reply.
                     let _ = self.append(alive.clone(), Bytes::new(), ALIVE_EVERY).await;
                 }
             }
@@ -141,7 +139,7 @@ impl Way {
     }
 }
 
-/// Entries as the body of a message, as many as fit together.
+/// The encoded entries of a message or, if there are too many, the number that fits.
 enum Body {
     All(Bytes),
     TooMany { fit: u64 },
@@ -159,7 +157,6 @@ fn body(entries: &[Entry]) -> Result<Body> {
     Ok(Body::All(bytes.into()))
 }
 
-/// The entries of a body.
 pub(super) fn entries(body: &[u8]) -> Result<Vec<Entry>> {
     let lines = body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     lines
@@ -169,7 +166,7 @@ pub(super) fn entries(body: &[u8]) -> Result<Vec<Entry>> {
 }
 
 impl Connection {
-    /// Wait for the large message on its way, if it is the beginning of what is to be sent now.
+    /// Waits for the large message in flight, if it is a prefix of `rpc`.
     async fn awaited(&mut self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<Result<Answered>> {
         let large = self.large.as_mut()?;
         let last = rpc.entries.last().map(|entry| entry.log_id)?;
@@ -177,7 +174,7 @@ impl Connection {
             self.large = None;
             return None;
         }
-        // Not taken out before it has answered: openraft may drop this future meanwhile and come again.
+        // Keep it in `self.large` until it completes, because openraft may drop this future and retry.
         let answer = (&mut large.answer).await;
         let covered = large.last;
         self.large = None;

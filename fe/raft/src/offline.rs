@@ -1,9 +1,9 @@
-//! The metadata directory of a frontend that does not run: looked at, exported, made the only one of its cluster; and new
-//! directories, of a new cluster or from an exported image.
+//! Offline tools for a stopped frontend's metadata directory: inspect, export, recover as a single node, and create a
+//! directory for a new cluster or from an exported image.
 //!
-//! What is read is everything this frontend has: its snapshot and every entry of its log, also such as the other frontends
-//! may never have had. Nothing is written by looking. A crash during a recovery leaves the directory as it was, or with the
-//! new snapshot: the recovery may be repeated, and what was before lies beside it as an image.
+//! They read the snapshot and every log entry, including entries that other frontends may never have received.
+//! Inspecting writes nothing. A crash during recovery leaves the directory either unchanged or with the new snapshot.
+//! The recovery can be repeated, and the previous state is saved in the directory as an image.
 
 use crate::directory::{Found, Home, Identity};
 use crate::image;
@@ -23,16 +23,17 @@ use std::fs::{File, TryLockError};
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 
-/// Terms by which a recovered frontend is ahead of whatever the others may still elect: backends refuse older terms.
+/// How many terms a recovered frontend skips, to stay ahead of any leader that the others may still elect. Backends
+/// refuse older terms.
 const TERMS_AHEAD: u64 = 1_000;
 
-/// A metadata directory nobody uses.
+/// A locked metadata directory of a stopped frontend.
 pub struct Offline {
     dir: PathBuf,
     identity: Identity,
-    /// Everything applied.
+    /// The state with the whole log applied.
     pub(super) state: State,
-    /// Up to where, and who votes as of there.
+    /// The last log id and the membership as of `state`.
     meta: SnapshotMeta,
     snapshot_reaches: Option<LogId>,
     committed: Option<LogId>,
@@ -41,7 +42,7 @@ pub struct Offline {
 }
 
 impl Offline {
-    /// Lock the directory and read what it holds.
+    /// Locks the directory and loads its snapshot and log.
     pub fn open(dir: &Path) -> Result<Offline> {
         let lock = lock(dir)?;
         let identity = Identity::read(dir)?.ok_or_else(|| {
@@ -80,7 +81,7 @@ impl Offline {
         &self.state
     }
 
-    /// What is known besides the state.
+    /// The directory's identity, log positions and membership, as JSON.
     pub fn about(&self) -> serde_json::Value {
         let index = |id: Option<LogId>| id.map(|id| id.index);
         let members = self.meta.last_membership.membership();
@@ -92,7 +93,7 @@ impl Offline {
             "last_entry": index(self.meta.last_log_id),
             "known_committed": index(self.committed),
             "snapshot_reaches": index(self.snapshot_reaches),
-            // Of the last entry, not of the vote: who voted late may still lack what the others committed.
+            // Use the last entry's term: a frontend with a recent vote may still lack committed entries.
             "term": self.meta.last_log_id.map(|last| last.leader_id.term),
             "recovery_epoch": self.state.recovery.epoch(),
             "voters": members.voter_ids().collect::<Vec<NodeId>>(),
@@ -100,7 +101,7 @@ impl Offline {
         })
     }
 
-    /// Write everything into a new file.
+    /// Writes the state to a new image file.
     pub fn export(&self, path: &Path) -> Result<u64> {
         if path.try_exists().context(|| format!("look at {}", path.display()))? {
             return Err(Error::already_exists(format!("{} exists; choose another name", path.display())));
@@ -113,7 +114,8 @@ impl Offline {
         Ok(bytes)
     }
 
-    /// Make this frontend the only one of its cluster. Returns where what was before is kept, and the ids of the others.
+    /// Makes this frontend the only member of its cluster. Returns the path of the saved previous state and the ids of
+    /// the removed frontends.
     pub fn recover_single(mut self, address: &str) -> Result<(PathBuf, Vec<NodeId>)> {
         let id = self.identity.node_id;
         let last = self.meta.last_log_id.ok_or_else(|| {
@@ -134,7 +136,7 @@ impl Offline {
     }
 }
 
-/// Make an empty metadata directory that of the first frontend of a new cluster; the cluster's id.
+/// Initializes an empty metadata directory as the first frontend of a new cluster. Returns the cluster id.
 pub fn found(dir: &Path) -> Result<String> {
     match Home::find(dir)? {
         Found::Fresh(fresh) => Ok(fresh.found()?.identity.cluster_id.clone()),
@@ -147,7 +149,7 @@ pub fn found(dir: &Path) -> Result<String> {
     }
 }
 
-/// A new metadata directory from an exported image: a cluster of this one frontend.
+/// Creates the metadata directory of a single-node cluster from an exported image.
 pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
     let file = File::open(image_file).context(|| format!("open {}", image_file.display()))?;
     let (mut meta, mut state) = image::read(BufReader::new(file), image_file)?;
@@ -162,11 +164,11 @@ pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
         )));
     }
     let last = meta.last_log_id.ok_or_else(|| Error::invalid("the image contains no metadata"))?;
-    // An id that nobody has or had: whoever was dropped must not take it for its own.
+    // Use an id that was never assigned, so that a dropped frontend cannot mistake it for its own.
     let known = meta.last_membership.nodes().map(|(id, _)| *id).chain(state.frontends.keys().copied()).max();
     let id = state.next_frontend.max(known.unwrap_or(0) + 1);
     alone(&mut meta, &mut state, id, address);
-    // The identity last: without it the directory is nobody's, and the import can be repeated.
+    // Write the identity last. Until it exists, the import can be repeated.
     snapshot::Store::open(&dir.join("snapshot"))?.0.replace(&meta, &state)?;
     write_log(&dir.join("log"), Vote::new(term_after(last.leader_id.term, &state), id), last)?;
     Identity::write(dir, state.cluster_id, id)?;
@@ -174,14 +176,15 @@ pub fn import(dir: &Path, image_file: &Path, address: &str) -> Result<Offline> {
     Offline::open(dir)
 }
 
-/// The term follows the clock, like the epoch, so that a second import of one export also fences off the first.
+/// The term after a recovery. Like the epoch it follows the clock, so a second import of one export fences off the
+/// first.
 fn term_after(last: u64, state: &State) -> u64 {
     (last + TERMS_AHEAD).max(state.recovery.started_ms())
 }
 
 fn alone(meta: &mut SnapshotMeta, state: &mut State, id: NodeId, address: &str) {
     begin_epoch(state, now_ms());
-    // The others count as dropped: they are refused by name when they come.
+    // The other frontends count as dropped, and are told so if they connect.
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     let (host, port) = (host.to_owned(), port.parse().unwrap_or(0));
     let next = state.frontends.keys().max().map_or(0, |last| last + 1);
@@ -194,7 +197,7 @@ fn alone(meta: &mut SnapshotMeta, state: &mut State, id: NodeId, address: &str) 
     meta.snapshot_id = format!("{}-{}", meta.last_log_id.map_or(0, |last| last.index), uuid::Uuid::new_v4());
 }
 
-/// The vote, and nothing before the snapshot.
+/// Writes a log that holds the vote and is purged up to the snapshot.
 fn write_log(dir: &Path, vote: Vote, purged: LogId) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     runtime.block_on(async {

@@ -1,7 +1,7 @@
-//! Calls to other frontends: channels, who speaks to whom, and what a refusal means.
+//! The client for other frontends: channels, message headers and refusal handling.
 //!
-//! Every message names the cluster, its sender and its receiver. A frontend that is told that it was dropped remembers it;
-//! its process then stops with that reason ([`Peers::expelled`]). Nothing here is durable.
+//! Every message names the cluster, its sender and its receiver. A frontend that is told it was dropped records that,
+//! and its process then stops with that reason ([`Peers::expelled`]). Nothing here is persisted.
 
 use crate::types::NodeId;
 use bytes::Bytes;
@@ -18,23 +18,23 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// Channels kept; addresses of frontends rarely change.
+/// Maximum cached channels. Frontend addresses rarely change.
 const MAX_CHANNELS: usize = 4 * coffer_fe_meta::limits::MAX_FRONTENDS;
 
-/// When a frontend gave no answer for so long, it is called on a new connection, and again after as long: the old one may
-/// be dead without anybody having been told, and would try to send ever more rarely.
+/// Reconnect at this interval while a frontend does not reply. The old connection may be silently dead, and would
+/// retransmit less and less often.
 const RENEW_AFTER: Duration = Duration::from_secs(1);
 
-/// Who was not called for so long may be there again.
+/// A frontend's failure record expires when it has not been called for this long.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(3);
 
-/// For how long a frontend counts as reached.
+/// How long a successful reachability check is cached.
 const REACHED_FOR: Duration = Duration::from_secs(1);
 
-/// Between complaints about refusals.
+/// Minimum interval between log messages about refusals.
 const COMPLAIN_EVERY: Duration = Duration::from_secs(10);
 
-/// Reaches other frontends; clones share channels.
+/// The client for other frontends. Clones share channels.
 #[derive(Clone)]
 pub struct Peers {
     inner: Arc<Inner>,
@@ -44,20 +44,20 @@ struct Inner {
     cluster_id: String,
     node_id: NodeId,
     channels: Channels,
-    /// Who was called and gave no answer.
+    /// The addresses whose recent calls got no reply.
     silent: Mutex<HashMap<String, Silence>>,
     reached: Mutex<HashMap<(NodeId, String), Instant>>,
     expelled: watch::Sender<Option<Error>>,
     complained: Mutex<Option<Instant>>,
 }
 
-/// Of one address.
+/// A run of unanswered calls to one address.
 #[derive(Clone, Copy)]
 struct Silence {
     since: Instant,
-    /// When it was last called in vain.
+    /// Time of the last unanswered call.
     last: Instant,
-    /// When it was last called on a new connection.
+    /// Time of the last reconnect.
     renewed: Instant,
 }
 
@@ -65,7 +65,7 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A call that waits; whoever drops it before it is answered had no answer.
+/// A guard for a call in flight. Dropping it before the reply records the call as unanswered.
 struct Call<'a> {
     peers: &'a Peers,
     address: &'a str,
@@ -82,7 +82,6 @@ impl Drop for Call<'_> {
 }
 
 impl Peers {
-    /// Speaks for this frontend.
     pub(super) fn new(cluster_id: String, node_id: NodeId) -> Peers {
         let inner = Inner {
             cluster_id,
@@ -101,7 +100,7 @@ impl Peers {
         &self.inner.cluster_id
     }
 
-    /// From here to `to`; 0: to whoever has the address.
+    /// The header for a message to frontend `to`. 0 addresses any frontend.
     pub fn head(&self, to: NodeId) -> v1::PeerHead {
         v1::PeerHead { cluster_id: self.inner.cluster_id.clone(), from: self.inner.node_id, to }
     }
@@ -111,7 +110,6 @@ impl Peers {
         self.inner.channels.to(address)
     }
 
-    /// A call had no answer.
     fn unanswered(&self, address: &str, now: Instant) {
         let mut silent = locked(&self.inner.silent);
         if silent.len() >= MAX_CHANNELS {
@@ -129,7 +127,7 @@ impl Peers {
         }
     }
 
-    /// For how long calls to this address had no answer, if it was called lately.
+    /// How long calls to this address have gone unanswered; zero if it was not called recently.
     pub fn silent(&self, address: &str) -> Duration {
         let known = locked(&self.inner.silent).get(address).copied();
         let lately = known.filter(|known| known.last.elapsed() < FORGOTTEN_AFTER);
@@ -142,7 +140,7 @@ impl Peers {
             .max_encoding_message_size(MAX_MESSAGE_BYTES))
     }
 
-    /// One message of the Raft protocol; `meta` and `body` as in `RaftHead` and `RaftChunk`.
+    /// Sends one Raft message. `meta` and `body` are as in `RaftHead` and `RaftChunk`.
     pub(super) async fn raft(
         &self,
         (to, address): (NodeId, &str),
@@ -161,21 +159,21 @@ impl Peers {
         self.answer((address, limit), sent).await.map(|reply| reply.body)
     }
 
-    /// How the frontend at this address is.
+    /// Requests the status of the frontend at this address.
     pub async fn status(&self, address: &str, limit: Duration) -> Result<v1::FrontendStatus> {
         let request = v1::StatusRequest { peer: Some(self.head(0)) };
         let mut client = self.client(address)?;
         self.answer((address, limit), client.status(request)).await
     }
 
-    /// Ask the leader up to where a read must have applied the log.
+    /// Asks the leader for the read index.
     pub(super) async fn barrier(&self, (to, address): (NodeId, &str), limit: Duration) -> Result<u64> {
         let request = v1::BarrierRequest { peer: Some(self.head(to)) };
         let mut client = self.client(address)?;
         self.answer((address, limit), client.barrier(request)).await.map(|reply| reply.index)
     }
 
-    /// Ask a voter whether it would vote for this frontend, whose log ends with `last` and which has `address`.
+    /// Sends a pre-vote request with this frontend's last log id and address.
     pub(super) async fn pre_vote(
         &self,
         (voter, at): (NodeId, &str),
@@ -187,7 +185,7 @@ impl Peers {
         self.answer((at, limit), client.pre_vote(request)).await
     }
 
-    /// Whether the frontend is reached at its address, now or a moment ago.
+    /// Checks that a frontend is reachable at its address. A recent success is cached.
     pub(super) async fn reaches(&self, (id, address): (NodeId, &str), limit: Duration) -> Result<()> {
         let key = (id, address.to_owned());
         if locked(&self.inner.reached).get(&key).is_some_and(|reached| reached.elapsed() < REACHED_FOR) {
@@ -206,13 +204,13 @@ impl Peers {
         Ok(())
     }
 
-    /// Pass a newcomer's question on to the leader.
+    /// Forwards a join request to the leader.
     pub(super) async fn join(&self, address: &str, request: v1::JoinRequest, limit: Duration) -> Result<v1::JoinReply> {
         let mut client = self.client(address)?;
         self.answer((address, limit), client.join(request)).await
     }
 
-    /// Wait for an answer, at most `limit`; a refusal because this frontend was dropped is remembered.
+    /// Waits up to `limit` for a reply. Records a refusal that says this frontend was dropped.
     pub async fn answer<T>(
         &self,
         (address, limit): (&str, Duration),
@@ -222,7 +220,7 @@ impl Peers {
         let mut waiting = Call { peers: self, address, answered: false };
         let answered = match tokio::time::timeout(limit, call).await {
             Ok(answered) => {
-                // What the connection says is no answer.
+                // A transport error does not count as a reply.
                 waiting.answered = answered.as_ref().err().is_none_or(|status| status.source().is_none());
                 answered.map_err(|status| from_status(&status, &peer))
             }
@@ -239,7 +237,7 @@ impl Peers {
         answered.map(Response::into_inner)
     }
 
-    /// A refusal comes again with every heartbeat; it is told once in a while.
+    /// Logs a refusal with rate limiting, since it recurs with every heartbeat.
     fn complain(&self, address: &str, error: &Error) {
         let mut last = locked(&self.inner.complained);
         if last.is_none_or(|last| last.elapsed() >= COMPLAIN_EVERY) {
@@ -262,7 +260,8 @@ impl Peers {
     }
 }
 
-/// The only refusal that shuts its receiver down. Release b35f628 recognizes it by "was dropped from cluster".
+/// The error that tells a frontend it was dropped; no other refusal shuts its receiver down. Release b35f628 recognizes
+/// it by the text "was dropped from cluster".
 pub(super) fn dropped(frontend: NodeId, cluster: &str) -> Error {
     let message = format!(
         "frontend {frontend} was dropped from cluster {cluster}; to bring it back, ALTER SYSTEM ADD FOLLOWER or ADD OBSERVER \
@@ -271,7 +270,7 @@ pub(super) fn dropped(frontend: NodeId, cluster: &str) -> Error {
     Error::denied(message).with_reason(Reason::FrontendDropped)
 }
 
-/// A message cut into pieces of bounded size.
+/// Splits a message into chunks of bounded size.
 fn chunks(head: v1::RaftHead, mut body: Bytes) -> Vec<v1::RaftChunk> {
     let first = body.split_to(body.len().min(MESSAGE_BYTES));
     let mut chunks = vec![v1::RaftChunk { head: Some(head), body: first }];
@@ -281,7 +280,7 @@ fn chunks(head: v1::RaftHead, mut body: Bytes) -> Vec<v1::RaftChunk> {
     chunks
 }
 
-/// Ask a frontend for the identity of a newcomer.
+/// Asks the helper for a new frontend's identity.
 pub(super) async fn ask_to_join(helper: &str, request: v1::JoinRequest, limit: Duration) -> Result<v1::JoinReply> {
     Peers::new(String::new(), 0).join(helper, request, limit).await
 }
@@ -314,7 +313,7 @@ mod tests {
         peers.unanswered("h:1", first.since + RENEW_AFTER);
         let renewed = locked(&peers.inner.silent)["h:1"];
         assert_eq!((renewed.since, renewed.renewed), (first.since, first.since + RENEW_AFTER));
-        // An error that the other one sent is an answer, one of the connection is none, nor is a call that was given up.
+        // An error sent by the peer counts as a reply. A transport error or an abandoned call does not.
         let broken = Status::from_error(Box::new(std::io::Error::other("broken pipe")));
         peers.answer(("h:1", REACHED_FOR), async { Err::<Response<()>, _>(broken) }).await.unwrap_err();
         let given_up = peers.answer(("h:1", REACHED_FOR), pending());

@@ -1,13 +1,14 @@
-//! When a frontend stands for election, and what it answers another that wants to. Pure.
+//! Pre-vote logic: when a frontend stands for election, and how it answers other candidates. No I/O.
 //!
-//! openraft 0.9 lets everybody stand who hears no leader, and a higher term ends the leader that all others hear. So its own
-//! elections are switched off, and who hears no leader first asks the voters. A voter says yes when it hears no leader
-//! either, has not just voted for somebody else, has no longer log, and reaches the asker at its address: the others send it
-//! statements. Only with the yes of a majority does a frontend stand, in the next term. The answers bind nobody; votes are
-//! openraft's. Terms are not compared: who stands in too low a one learns the right one from the refusal.
+//! In openraft 0.9 any node that hears no leader starts an election, and its higher term deposes a healthy leader. Its
+//! own elections are therefore disabled, and a frontend first asks the voters. A voter agrees if it hears no leader
+//! either, has not just voted for another candidate, does not have a longer log, and can reach the candidate's address,
+//! to which statements will be forwarded. The frontend stands, in the next term, only if a majority agrees. Pre-votes
+//! are not binding; openraft handles the real votes. Terms are not compared: a candidate with a stale term learns the
+//! current one from the refusal.
 //!
-//! Silence is counted in looks, and a look that comes late counts for no more than [`MOST_PER_LOOK`]: a frontend that was
-//! frozen first hears what came meanwhile before it believes that nobody leads.
+//! Leader silence is accumulated by polling, and one poll adds at most [`MAX_SILENCE_PER_POLL`]. A process that was
+//! paused therefore handles its pending messages before it concludes that there is no leader.
 
 use crate::types::{LogId, NodeId};
 use coffer_fe_meta::limits;
@@ -15,12 +16,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// Between looks.
+/// Poll interval of the election timer.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// What a look that comes late adds to the silence.
+/// The most that one delayed poll adds to the measured leader silence.
 const MOST_PER_LOOK: Duration = Duration::from_millis(400);
 
-/// What a frontend heard of leaders and candidates.
+/// The time since the last leader contact, and the last vote granted.
 #[derive(Debug, Clone)]
 pub(super) struct Ear {
     silent: Duration,
@@ -28,16 +29,16 @@ pub(super) struct Ear {
     voted: Option<(NodeId, Instant)>,
 }
 
-/// Why a voter says no.
+/// Why a voter refuses a pre-vote.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum No {
-    /// It leads, or hears who does.
+    /// The voter is the leader or is in contact with one.
     HearsLeader,
-    /// Another candidate has its vote and may be about to lead.
+    /// The voter just voted for another candidate, which may be about to win.
     Voted(NodeId),
-    /// It has entries that the asker lacks.
+    /// The voter has entries that the candidate lacks.
     LongerLog,
-    /// It does not reach the asker.
+    /// The voter cannot reach the candidate.
     Unreached(String),
 }
 
@@ -53,29 +54,29 @@ impl fmt::Display for No {
 }
 
 impl Ear {
-    /// Hears from now on.
+    /// Starts measuring silence at `now`.
     pub(super) fn new(now: Instant) -> Ear {
         Ear { silent: Duration::ZERO, looked: now, voted: None }
     }
 
-    /// A leader has spoken, or a majority to this one, which leads.
+    /// Records a message from a leader or, on the leader, a response from a majority.
     pub(super) fn leader_spoke(&mut self, now: Instant) {
         *self = Ear::new(now);
     }
 
-    /// This one gave its vote, maybe to itself.
+    /// Records that this frontend voted, possibly for itself.
     pub(super) fn voted(&mut self, candidate: NodeId, now: Instant) {
         self.voted = Some((candidate, now));
     }
 
-    /// For how long no leader has spoken.
+    /// Updates and returns the time since the last leader contact.
     pub(super) fn look(&mut self, now: Instant) -> Duration {
         self.silent += now.saturating_duration_since(self.looked).min(MOST_PER_LOOK);
         self.looked = self.looked.max(now);
         self.silent
     }
 
-    /// What this frontend, whose log ends with `own`, answers one that wants to stand.
+    /// Decides on a candidate's pre-vote request. `own` is this frontend's last log id.
     pub(super) fn judge(
         &mut self,
         (asker, theirs): (NodeId, Option<LogId>),
@@ -95,30 +96,30 @@ impl Ear {
     }
 }
 
-/// What a frontend is, as far as elections go.
+/// A frontend's role and the voter sets, as needed for elections.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Standing {
     pub(super) id: NodeId,
     pub(super) leads: bool,
-    /// It stands already.
+    /// Whether the frontend is already a candidate.
     pub(super) stands: bool,
-    /// The voters; while they change, of before and after.
+    /// The voter sets: one normally, the old and the new during a membership change.
     pub(super) voters: Vec<BTreeSet<NodeId>>,
 }
 
-/// What to do about it.
+/// The election task's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Nothing: somebody leads, or this one has no vote.
+    /// Do nothing: there is a leader, or this frontend is not a voter.
     Rest,
-    /// Stand: nobody else votes.
+    /// Start an election immediately, because there is no other voter.
     Stand,
-    /// Ask the others.
+    /// Run a pre-vote.
     Canvass,
 }
 
 impl Standing {
-    /// What to do after so much silence; `wait` differs from one frontend to the other, and each time.
+    /// The action after `silent` without leader contact. `wait` is a random delay, chosen per frontend and attempt.
     pub(super) fn next(&self, silent: Duration, wait: Duration) -> Next {
         if self.leads || !self.voters.iter().any(|voters| voters.contains(&self.id)) {
             return Next::Rest;
@@ -129,12 +130,11 @@ impl Standing {
         if silent < limits::LEADER_LEASE + wait { Next::Rest } else { Next::Canvass }
     }
 
-    /// Who else votes.
     pub(super) fn others(&self) -> BTreeSet<NodeId> {
         self.voters.iter().flatten().copied().filter(|id| *id != self.id).collect()
     }
 
-    /// Whether these are a majority, while the voters change of those of before and of those of after.
+    /// Whether `yes` is a majority of every voter set.
     pub(super) fn carried_by(&self, yes: &BTreeSet<NodeId>) -> bool {
         self.voters.iter().all(|voters| voters.intersection(yes).count() > voters.len() / 2)
     }

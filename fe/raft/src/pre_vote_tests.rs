@@ -1,4 +1,4 @@
-//! Who may stand and who is voted for: each branch, and clusters on networks that are cut in one direction.
+//! Tests each branch of the pre-vote logic, and simulated clusters with one-way partitions.
 
 use crate::pre_vote::{Ear, LOOK_EVERY, Next, No, Standing};
 use crate::types::{LogId, NodeId};
@@ -15,7 +15,7 @@ fn log(term: u64, index: u64) -> Option<LogId> {
     Some(LogId::new(CommittedLeaderId::new(term, 1), index))
 }
 
-/// Awake and looking for so long.
+/// Polls the election state regularly for `time`, and returns the end time.
 fn listen(ear: &mut Ear, from: Instant, time: Duration) -> Instant {
     let mut now = from;
     while now < from + time {
@@ -56,7 +56,7 @@ fn who_was_frozen_hears_what_came_meanwhile_first() {
     let woken = start + Duration::from_secs(600);
     assert!(ear.look(woken) < limits::LEADER_LEASE);
     assert_eq!(ear.judge((2, None), None, woken), Err(No::HearsLeader));
-    // A clock that two threads read out of order takes nothing back.
+    // Timestamps that arrive out of order from two threads do not reduce the silence.
     let silent = ear.look(woken);
     assert_eq!(ear.look(start), silent);
     let now = listen(&mut ear, woken, limits::LEADER_LEASE);
@@ -79,7 +79,7 @@ fn a_frontend_stands_alone_at_once_and_among_others_asks_after_the_silence() {
     assert_eq!(of(&[&[1, 2, 3]]).next(silent - TICK, wait), Next::Rest);
     assert_eq!(Standing { stands: true, ..of(&[&[1, 2, 3]]) }.next(silent, wait), Next::Canvass);
     assert_eq!(Standing { leads: true, ..of(&[&[1, 2, 3]]) }.next(silent, wait), Next::Rest);
-    // Observers, who was dropped, and a frontend that knows no members yet.
+    // Non-voters never stand: observers, dropped frontends, and those that know no members yet.
     for voters in [&[&[2, 3][..]][..], &[]] {
         assert_eq!(of(voters).next(silent, wait), Next::Rest);
     }
@@ -92,11 +92,11 @@ fn a_frontend_stands_alone_at_once_and_among_others_asks_after_the_silence() {
     assert!(joint.carried_by(&set(&[1, 2, 4])));
 }
 
-/// A cluster in steps of one look, with heartbeats and questions that arrive at once or not at all.
+/// A simulated cluster that advances one poll interval per step. Messages arrive instantly or not at all.
 struct World {
     now: Instant,
     ears: BTreeMap<NodeId, (Ear, Duration)>,
-    /// Who reaches whom.
+    /// The (sender, receiver) pairs that can communicate.
     ways: BTreeSet<(NodeId, NodeId)>,
     frozen: Option<NodeId>,
     leader: Option<NodeId>,
@@ -121,7 +121,7 @@ impl World {
         self.ways.contains(&(a, b)) && self.ways.contains(&(b, a))
     }
 
-    /// How many may vote for it: itself and those that reach it and that it reaches.
+    /// The number of votes a node can get: its own, plus running nodes connected to it in both directions.
     fn circle(&self, id: NodeId) -> usize {
         1 + self.ears.keys().filter(|other| self.both_ways(id, **other) && self.frozen != Some(**other)).count()
     }
@@ -193,7 +193,7 @@ fn nobody_disturbs_a_leader_that_a_majority_hears_and_a_lost_one_is_replaced_by_
         let mut rng = StdRng::seed_from_u64(seed);
         let frontends = [3, 5][rng.random_range(0..2)];
         let mut world = World::new(&mut rng, frontends);
-        // Some do not hear the leader, or nobody; a majority hears it. Others freeze and wake.
+        // A minority is cut off from the leader or from all nodes. Other nodes pause and resume.
         let few = rng.random_range(0..=(frontends - 1) / 2);
         let deaf: BTreeSet<NodeId> = (0..few).map(|_| rng.random_range(2..=frontends)).collect();
         let by_leader_only = rng.random_bool(0.5);

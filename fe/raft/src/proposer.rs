@@ -1,9 +1,9 @@
-//! Group commit: proposals that wait at the same time go into the log as one entry.
+//! Group commit: concurrent proposals are batched into one log entry.
 //!
-//! openraft writes one entry per proposal and waits for its fsync before it looks at the next. Here the first proposal goes
-//! at once; those that come while a few entries are on their way ([`limits::GROUPS_IN_FLIGHT`]) share the next one, and with
-//! it one fsync on each frontend. Each proposal gets the outcome of its own command. Nothing here is durable: a group that
-//! was not acknowledged may or may not be in the log, as any proposal.
+//! openraft writes one entry per proposal and waits for its fsync before handling the next. Here the first proposal is
+//! sent immediately. Those that arrive while [`limits::GROUPS_IN_FLIGHT`] entries are in flight share the next entry,
+//! and thus one fsync per frontend. Each proposal gets its own command's outcome. Like any proposal, an unacknowledged
+//! group may or may not be in the log.
 
 use crate::types::{NodeId, TypeConfig};
 use coffer_fe_meta::command::{Command, Outcome};
@@ -13,10 +13,9 @@ use openraft::{BasicNode, Raft};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// Why a proposal has no outcome.
 pub(super) type Refusal = RaftError<NodeId, ClientWriteError<NodeId, BasicNode>>;
 
-/// Takes proposals; clones share the queue.
+/// A handle to the proposal queue, shared by all clones.
 #[derive(Clone)]
 pub(super) struct Proposer {
     queue: mpsc::Sender<Waiting>,
@@ -28,7 +27,7 @@ struct Waiting {
 }
 
 impl Proposer {
-    /// Proposals go to this Raft. Ends when every clone is gone.
+    /// Starts the batching task, which ends when every clone is dropped.
     pub(super) fn start(raft: Raft<TypeConfig>) -> Proposer {
         let (queue, waiting) = mpsc::channel(limits::MAX_WAITING_PROPOSALS);
         tokio::spawn(run(raft, waiting));
@@ -76,7 +75,7 @@ async fn run(raft: Raft<TypeConfig>, mut waiting: mpsc::Receiver<Waiting>) {
     }
 }
 
-/// The commands of one entry, and the first that did not fit.
+/// Collects the proposals for one entry. Also returns the first proposal that did not fit.
 fn collect(first: Waiting, mut next: impl FnMut() -> Option<Waiting>) -> (Vec<Waiting>, Option<Waiting>) {
     let mut bytes = first.command.weight();
     let mut group = vec![first];
@@ -103,7 +102,7 @@ fn one_entry(mut commands: Vec<Command>) -> Command {
 }
 
 fn deliver(mut answers: Vec<oneshot::Sender<Result<Outcome, Refusal>>>, outcome: Result<Outcome, Refusal>) {
-    // Whoever does not wait any more has given up; the change is made all the same.
+    // A dropped receiver means that the caller gave up. The change is applied regardless.
     match outcome {
         Ok(Outcome::Group(outcomes)) => {
             answers.into_iter().zip(outcomes).for_each(|(answer, outcome)| drop(answer.send(Ok(outcome))));

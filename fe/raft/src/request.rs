@@ -1,11 +1,11 @@
-//! The statement on whose behalf changes are proposed.
+//! Ties proposals to their statement, so that retries are idempotent.
 //!
-//! A statement that may be sent again carries an id. While it runs ([`Request::scope`]), each of its changes goes into the
-//! log under that id and a number ([`Command::Once`]), so that a second run finds what the first has done: the leader may
-//! die after a change is durable and before anybody hears of it.
+//! A retryable statement carries an id. While it runs ([`Request::scope`]), each change is logged under that id and a
+//! sequence number ([`Command::Once`]). A retry thus finds the changes of the first attempt, even if the leader died
+//! between committing and replying.
 //!
-//! The first change is the one that the statement is about: when it is made, the statement is done, and a second run does
-//! nothing more. What has to be made before it goes in [`ahead`].
+//! The first change is the statement's main effect: once it is applied, a retry does nothing more. Changes that must
+//! precede it go in [`preparatory`].
 
 use coffer_fe_meta::command::{Command, Outcome};
 use coffer_fe_meta::state::State;
@@ -17,7 +17,7 @@ tokio::task_local! {
     static CURRENT: Arc<Request>;
 }
 
-/// A statement that may be sent again.
+/// A retryable statement.
 #[derive(Debug)]
 pub struct Request {
     id: String,
@@ -31,18 +31,18 @@ impl Request {
         Request { id: id.into(), step: AtomicU32::new(0), aheads: AtomicU32::new(0) }
     }
 
-    /// Run `work` on behalf of the statement. Tasks that it spawns do not count.
+    /// Runs `work` on behalf of the statement. Spawned tasks do not inherit the scope.
     pub async fn scope<R>(self, work: impl Future<Output = R>) -> R {
         CURRENT.scope(Arc::new(self), work).await
     }
 
-    /// What the first change of the statement was answered, if it was made before.
+    /// The recorded outcome of the statement's first change, if an earlier attempt applied it.
     pub fn answer(&self, state: &State) -> Option<Outcome> {
         state.requests.answer(&name(&self.id, 0)).cloned()
     }
 }
 
-/// Make changes that only prepare the one that the statement at hand is about. A second run finds them made, and goes on.
+/// Runs changes that precede the current statement's main change. A retry finds them applied and continues.
 pub async fn ahead<R>(work: impl Future<Output = R>) -> R {
     let part = CURRENT.try_with(|request| {
         let part = request.aheads.fetch_add(1, Ordering::Relaxed);
@@ -58,7 +58,7 @@ fn name(id: &str, step: u32) -> String {
     format!("{id}/{step}")
 }
 
-/// A change as it goes into the log.
+/// Wraps a command in [`Command::Once`] if it runs on behalf of a retryable statement.
 pub(super) fn stamped(command: Command) -> Command {
     let request = CURRENT.try_with(|request| name(&request.id, request.step.fetch_add(1, Ordering::Relaxed)));
     match request {

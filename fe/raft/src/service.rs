@@ -1,7 +1,7 @@
-//! The gRPC service that other frontends call: Raft messages, newcomers, questions about this frontend.
+//! The gRPC service between frontends: Raft messages, join requests and status requests.
 //!
-//! Whoever speaks is checked first: another cluster's frontends, frontends that were dropped, and messages meant for another
-//! frontend are refused by name.
+//! The sender is checked first. Frontends of another cluster, dropped frontends and misaddressed messages are refused
+//! with an explicit error.
 
 use crate::core::Core;
 use crate::election;
@@ -24,7 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::{Request, Response, Status, Streaming};
 
-/// From here on entries are read on a thread of their own, bytes.
+/// The body size in bytes above which entries are decoded on a blocking thread.
 const LARGE_BYTES: usize = 256 << 10;
 
 /// The service, ready to be added to a server.
@@ -39,7 +39,7 @@ pub struct Service {
     meta: Meta,
 }
 
-/// Refuse who has no business here.
+/// Refuses a message from another cluster, from a dropped frontend, or addressed to another frontend.
 pub fn check(meta: &Meta, peer: Option<&v1::PeerHead>) -> Result<()> {
     let peer = peer.ok_or_else(|| Error::invalid("a message between frontends that does not say who speaks"))?;
     let Some((core, opening)) = meta.core() else { return Ok(()) };
@@ -56,7 +56,7 @@ pub fn check(meta: &Meta, peer: Option<&v1::PeerHead>) -> Result<()> {
             peer.to, opening.address, core.node_id
         )));
     }
-    // As long as it has a vote it must not go: a majority may need it to take that vote away.
+    // Do not shut down a dropped frontend while it is a member: the change that removes it may need its vote.
     let is_member = || core.raft.metrics().borrow().membership_config.membership().get_node(&peer.from).is_some();
     if meta.view(|state| state.was_dropped(peer.from)) && !is_member() {
         return Err(dropped(peer.from, own));

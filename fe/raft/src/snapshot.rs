@@ -1,7 +1,7 @@
-//! Snapshot files: written aside and renamed, sent and received in pieces.
+//! Snapshot files: written atomically by rename, and transferred in chunks.
 //!
-//! A crash leaves the old file or the new one under the name `snapshot`, and perhaps `snapshot.*.tmp`, removed at the next
-//! start. A file that is replaced while it is sent to another frontend stays readable until it is sent.
+//! A crash leaves the old or the new file as `snapshot`, and possibly a `snapshot.*.tmp` that the next start removes. A
+//! file that is replaced during a transfer stays readable until the transfer ends.
 
 use crate::image;
 use crate::snapshot_file::SnapshotFile;
@@ -16,20 +16,19 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// Bytes written between syncs: a long queue of unwritten pages would hold up the fsyncs of the log.
+/// Bytes written between syncs. A large backlog of dirty pages would delay the log's fsyncs.
 const SYNC_EVERY_BYTES: u64 = 4 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// The snapshot of a metadata directory.
 #[derive(Debug)]
 pub(super) struct Store {
     path: PathBuf,
-    /// Up to where the file in force reaches. The lock is held while the file is replaced.
+    /// The last log id of the current snapshot. The lock is held while the file is replaced.
     newest: Mutex<watch::Sender<Option<LogId>>>,
 }
 
 impl Store {
-    /// Clean up behind a crash, and read what is there.
+    /// Removes temporary files left by a crash and loads the snapshot, if any.
     pub(super) fn open(path: &Path) -> Result<(Store, Option<(SnapshotMeta, State)>)> {
         unfinished(path)?.iter().try_for_each(|file| fsx::remove(file))?;
         let found = load(path)?;
@@ -39,12 +38,12 @@ impl Store {
         Ok((Store { path: path.to_owned(), newest }, found))
     }
 
-    /// The last entry of the durable snapshot, as it changes.
+    /// Watches the last log id of the durable snapshot.
     pub(super) fn durable(&self) -> watch::Receiver<Option<LogId>> {
         self.newest.lock().unwrap_or_else(PoisonError::into_inner).subscribe()
     }
 
-    /// A file to receive a snapshot in.
+    /// Creates a temporary file for an incoming snapshot.
     pub(super) fn receive(&self) -> Result<SnapshotFile> {
         let path = self.aside();
         let file = File::options().create(true).truncate(true).read(true).write(true).mode(0o600).open(&path);
@@ -52,7 +51,7 @@ impl Store {
         Ok(SnapshotFile { file: tokio::fs::File::from_std(file), path: Some(path) })
     }
 
-    /// Check a received snapshot and put it in force.
+    /// Verifies a received snapshot and makes it the current one.
     pub(super) fn install(&self, received: &Path, meta: &SnapshotMeta) -> Result<State> {
         let file = File::open(received).context(|| format!("open {}", received.display()))?;
         let (found, state) = image::read(BufReader::with_capacity(BUFFER_BYTES, &file), received)?;
@@ -78,14 +77,13 @@ impl Store {
         Ok(bytes)
     }
 
-    /// Write the state in the place of whatever is there.
+    /// Writes the state as the current snapshot, even if the existing one is newer.
     pub(super) fn replace(&self, meta: &SnapshotMeta, state: &State) -> Result<()> {
         let path = self.aside();
         write_image(&path, meta, state)?;
         fsx::rename_durably(&path, &self.path)
     }
 
-    /// The file in force.
     pub(super) fn current(&self) -> Result<Option<(SnapshotMeta, SnapshotFile)>> {
         let Some(file) = open(&self.path)? else { return Ok(None) };
         let meta = image::read_meta(BufReader::new(&file), &self.path)?;
@@ -93,7 +91,7 @@ impl Store {
         Ok(Some((meta, SnapshotFile { file: tokio::fs::File::from_std(file), path: None })))
     }
 
-    /// One that was begun earlier and ends later must not replace a newer one: the log before that may be gone.
+    /// Makes a file the current snapshot, unless a newer one exists: the log before that one may already be purged.
     fn put_in_force(&self, path: &Path, reaches: Option<LogId>) -> Result<()> {
         let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         if *newest.borrow() > reaches {
@@ -112,14 +110,14 @@ impl Store {
 }
 
 impl SnapshotFile {
-    /// All pieces are there: the path of a file of its own, durable or not.
+    /// Finishes receiving and returns the path of a temporary file, which may not be synced yet.
     pub(super) async fn received(mut self, store: &Store) -> Result<PathBuf> {
         let failed = || "take in a metadata snapshot";
         tokio::io::AsyncWriteExt::flush(&mut self.file).await.context(failed)?;
         if let Some(path) = self.path.take() {
             return Ok(path);
         }
-        // The one in force, asked for to be sent: it is not moved away.
+        // This is the current snapshot, opened for sending. Copy it rather than moving it.
         let mut copy = store.receive()?;
         tokio::io::AsyncSeekExt::rewind(&mut self.file).await.context(failed)?;
         tokio::io::copy(&mut self.file, &mut copy.file).await.context(failed)?;
@@ -128,7 +126,6 @@ impl SnapshotFile {
     }
 }
 
-/// Read a snapshot file; `None` when there is none.
 pub(super) fn load(path: &Path) -> Result<Option<(SnapshotMeta, State)>> {
     let Some(file) = open(path)? else { return Ok(None) };
     image::read(BufReader::with_capacity(BUFFER_BYTES, file), path).map(Some)
@@ -142,9 +139,9 @@ fn open(path: &Path) -> Result<Option<File>> {
     }
 }
 
-/// Write an image into a new file, synced; the caller gives it its name.
+/// Writes and syncs an image to a new file, which the caller then renames. Returns its length.
 pub(super) fn write_image(path: &Path, meta: &SnapshotMeta, state: &State) -> Result<u64> {
-    // Passwords' digests and the sealed secrets of repositories are in it.
+    // Owner-only, because the image contains password digests and the repositories' encrypted secrets.
     let mut options = File::options();
     let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
     let file = file.context(|| format!("create {}", path.display()))?;
@@ -195,7 +192,7 @@ pub(super) fn unfinished(path: &Path) -> Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// Syncs on the way.
+/// A writer that syncs every [`SYNC_EVERY_BYTES`].
 struct Paced<'a> {
     file: &'a File,
     unsynced: u64,

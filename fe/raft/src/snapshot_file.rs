@@ -6,19 +6,19 @@ use std::pin::Pin;
 use std::task::{Context as Task, Poll};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
-/// A snapshot on its way to or from another frontend.
+/// A snapshot being sent to or received from another frontend.
 #[derive(Debug)]
 #[allow(unreachable_pub, reason = "part of TypeConfig, which openraft's macro makes public")]
 pub struct SnapshotFile {
     pub(super) file: tokio::fs::File,
-    /// Of one that is received; removed when it is given up.
+    /// The temporary file of an incoming snapshot, removed on drop.
     pub(super) path: Option<PathBuf>,
 }
 
 impl Drop for SnapshotFile {
     fn drop(&mut self) {
         if let Some(path) = &self.path {
-            // Left behind, the next start removes it.
+            // If this fails, the next start removes the file.
             let _ = std::fs::remove_file(path);
         }
     }

@@ -1,9 +1,9 @@
-//! Openraft's state machine: the state in memory, and its snapshots in one file.
+//! openraft's state machine: the state in memory, and its snapshot in one file.
 //!
-//! The state itself is never written in place: a restart reads the last snapshot and openraft applies the log behind it
-//! again. The log is purged only up to a snapshot that is durable. A snapshot is written from a copy of the state, which
-//! costs a few reference counts ([`Map`](coffer_fe_meta::catalog::map::Map)); entries are applied meanwhile. A crash leaves the old
-//! snapshot or the new one. A snapshot that does not match its checksums stops the process with the name of the file.
+//! The state is never updated on disk: a restart loads the last snapshot and replays the log after it. The log is
+//! purged only up to a durable snapshot. Snapshots are written from a cheap copy of the state
+//! ([`Map`](coffer_fe_meta::catalog::map::Map)), so entries continue to be applied. A crash leaves the old or the new
+//! snapshot. A checksum mismatch stops the process with an error that names the file.
 
 use crate::log::LogCounters;
 use crate::snapshot::Store;
@@ -22,15 +22,15 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The state as the state machine and its readers share it.
+/// The state, shared between the state machine and its readers.
 pub(super) struct Shared {
     state: RwLock<State>,
     applied: watch::Sender<u64>,
     snapshots: Mutex<SnapshotFigures>,
     log: OnceLock<Arc<LogCounters>>,
-    /// What this frontend lacks, though it answers.
+    /// This frontend's warning for SHOW FRONTENDS.
     complaint: Mutex<String>,
-    /// Why no more entries can be applied. Raft knows it, too, but may tell only that it stopped.
+    /// Why the state machine stopped. Raft may report only that it stopped.
     cause: OnceLock<Error>,
 }
 
@@ -54,14 +54,14 @@ impl Shared {
         self.complaint.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Raft must stop, and this is why.
+    /// Records a fatal error and converts it into the error that stops Raft.
     fn unfit(&self, error: Error, subject: ErrorSubject<NodeId>, verb: ErrorVerb) -> Stop {
         let stop = stop(subject, verb, &error);
         let _ = self.cause.set(error);
         stop
     }
 
-    /// Why Raft stopped: what this state machine found, else what Raft says.
+    /// Why Raft stopped: the state machine's recorded error if there is one, else `said`.
     pub(super) fn why(&self, said: Error) -> Error {
         self.cause.get().cloned().unwrap_or(said)
     }
@@ -74,7 +74,7 @@ impl Shared {
         change(&mut self.state.write().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Wake whoever watches.
+    /// Publishes the applied index to watchers.
     pub(super) fn announce(&self, index: u64) {
         self.applied.send_replace(index);
     }
@@ -83,13 +83,13 @@ impl Shared {
         self.applied.subscribe()
     }
 
-    /// The log whose figures are shown with those of the snapshots.
+    /// Registers the log counters to report with the snapshot statistics.
     pub(super) fn count(&self, log: Arc<LogCounters>) {
-        // The first stays; there is one log per state.
+        // There is one log per state, so later calls are ignored.
         let _ = self.log.set(log);
     }
 
-    /// What log and snapshots did since the start.
+    /// Log and snapshot statistics since startup.
     pub(super) fn figures(&self) -> Figures {
         Figures::new(self.log.get(), *self.snapshots())
     }
@@ -104,7 +104,6 @@ impl Shared {
     }
 }
 
-/// The state machine.
 pub(super) struct Machine {
     shared: Arc<Shared>,
     store: Arc<Store>,
@@ -113,7 +112,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Start from the last snapshot, or from nothing.
+    /// Loads the last snapshot, or starts with an empty state.
     pub(super) fn open(path: &Path) -> Result<Machine> {
         let (store, found) = Store::open(path)?;
         let (meta, state) = found.unwrap_or_default();
@@ -135,7 +134,7 @@ impl Machine {
         self.store.durable()
     }
 
-    /// Up to where the snapshot read at the start reaches.
+    /// The last applied log id, initially that of the loaded snapshot.
     pub(super) fn last_applied(&self) -> Option<LogId> {
         self.last
     }
@@ -166,7 +165,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let index = self.last.map(|last| last.index);
         tracing::info!(index, bytes, ms = took.as_millis() as u64, "metadata snapshot written");
         match current(&self.store).await? {
-            // A newer one was installed meanwhile: openraft goes on with that.
+            // This may be a newer snapshot that was installed meanwhile, which openraft accepts.
             Some((meta, file)) => Ok(Snapshot { meta, snapshot: Box::new(file) }),
             None => {
                 let error = Error::corrupt("the metadata snapshot that was just written is gone");
@@ -257,7 +256,6 @@ async fn current(store: &Arc<Store>) -> std::result::Result<Option<(SnapshotMeta
     found.map_err(|error| stop(ErrorSubject::Snapshot(None), ErrorVerb::Read, &error))
 }
 
-/// Blocking work on a thread of its own.
 async fn off_runtime<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work)
         .await

@@ -1,5 +1,5 @@
-//! What the log and the snapshots of this frontend did since its start, for `/metrics`; and the one decision that hangs on
-//! it: when the log is long in bytes rather than in entries, the state is written as a snapshot.
+//! Log and snapshot statistics since startup, for `/metrics`. Also triggers a snapshot when the log grows large in
+//! bytes rather than in entries.
 
 use crate::log::LogCounters;
 use crate::types::TypeConfig;
@@ -9,31 +9,31 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The last snapshot that was written here.
+/// Statistics of the snapshots that this frontend has written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SnapshotFigures {
-    /// How many since the start.
+    /// Snapshots written since startup.
     pub written: u64,
-    /// Length of the last one, bytes.
+    /// Size of the last snapshot in bytes.
     pub bytes: u64,
-    /// How long writing it took.
+    /// Time taken to write the last snapshot.
     pub took: Duration,
-    /// How long the state could not change for it.
+    /// How long the last snapshot blocked changes to the state.
     pub held_up: Duration,
-    /// Whether one is being written.
+    /// Whether a snapshot is being written.
     pub running: bool,
 }
 
-/// Everything together.
+/// Log and snapshot statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Batches of the log made durable, one fsync each.
     pub fsyncs: u64,
-    /// Entries in them.
+    /// Log entries written.
     pub entries: u64,
-    /// Bytes of those entries.
+    /// Bytes of log entries written.
     pub bytes: u64,
-    /// Snapshots.
+    /// Snapshot statistics.
     pub snapshots: SnapshotFigures,
 }
 
@@ -51,7 +51,7 @@ impl Figures {
     }
 }
 
-/// Ask for a snapshot whenever the log grew by [`limits::SNAPSHOT_EVERY_BYTES`]. Ends with Raft.
+/// Triggers a snapshot whenever the log has grown by [`limits::SNAPSHOT_EVERY_BYTES`]. Returns when Raft stops.
 pub(super) async fn bound_log_bytes(raft: Raft<TypeConfig>, log: Arc<LogCounters>) {
     let mut metrics = raft.metrics();
     let mut written_at = 0;

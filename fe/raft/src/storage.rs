@@ -2,10 +2,10 @@
 //!
 //! A follower installs a snapshot in four steps:
 //!
-//! | step | after a crash behind this step |
+//! | step | recovery from a crash after this step |
 //! |---|---|
 //! | receive it in `snapshot.*.tmp` | the file is deleted and the leader sends it again |
-//! | truncate the log, if it conflicts | the same; the log may be left without entries |
+//! | truncate the log, if it conflicts | as above; the log may be left without entries |
 //! | verify, sync and rename the file | [`open`] purges a log that ends before the snapshot |
 //! | purge the log | nothing to do |
 //!
@@ -40,7 +40,7 @@ pub(super) async fn open(home: &Home) -> Result<(LogStore, Machine)> {
     let mut log = log.purging_after(machine.durable_snapshot());
     let failed = |error: Stop| Error::corrupt(format!("open metadata log {}: {error}", home.log().display()));
     let last_index = log.get_log_state().await.map_err(failed)?.last_log_id.map(|last| last.index);
-    // openraft has a similar check, but compares terms first and so misses a short log with uncommitted entries of a later term.
+    // openraft's own check compares terms first, so it misses a short log with uncommitted entries of a later term.
     if let Some(installed) = machine.last_applied().filter(|installed| last_index < Some(installed.index)) {
         log.purge(installed).await.map_err(failed)?;
     }

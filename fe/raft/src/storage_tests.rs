@@ -78,7 +78,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What a kill leaves, once the log has written everything that was handed to it.
+/// Simulates a kill by copying the directory after the log has finished its queued writes.
 async fn killed(dir: &TempDir, log: &LogStore) -> TempDir {
     log.clone().get_log_state().await.unwrap();
     let left = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! openraft's own suite against our storage, and restarts of a whole node.
+//! Runs openraft's storage test suite against our storage, and tests restarts of a whole node.
 
 use crate::directory::Home;
 use crate::handle::Meta;
@@ -54,7 +54,7 @@ async fn a_restart_loses_nothing_and_reuses_no_id() {
     meta.stop().await;
     drop(meta);
 
-    // From the log alone, then from a snapshot alone, then from both.
+    // Restart from the log alone, then from a snapshot alone, then from both.
     let meta = reopen(dir.path()).await;
     assert_eq!(meta.view(|state| (state.cluster_id.clone(), state.users.len())), state);
     assert_eq!(names(&meta), ["a"]);
@@ -71,7 +71,7 @@ async fn a_restart_loses_nothing_and_reuses_no_id() {
     meta.stop().await;
 }
 
-/// The tasks of a stopped node let go of the directory a moment after `stop`.
+/// Reopens a node, retrying because its tasks release the directory lock shortly after `stop`.
 async fn reopen(dir: &Path) -> Meta {
     for _ in 0..1_000 {
         match open(dir).await {
@@ -124,7 +124,7 @@ async fn a_directory_whose_log_is_gone_is_not_used() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_start_that_was_cut_off_goes_on() {
     let dir = tempfile::tempdir().unwrap();
-    // An identity, and nothing else yet.
+    // Create a directory that has only an identity.
     let crate::directory::Found::Fresh(fresh) = crate::directory::Home::find(dir.path()).unwrap() else {
         panic!("it is new")
     };
@@ -161,7 +161,7 @@ async fn many_proposals_at_once_are_all_applied_in_one_order() {
     ids.dedup();
     assert_eq!(ids.len(), 64);
     assert_eq!(names(&meta).len(), 64);
-    // Those that waited together share an entry.
+    // Concurrent proposals share log entries.
     assert!((1..=66).contains(&*meta.applied().borrow()));
     let now = *meta.leadership().borrow();
     assert!(now.leading && now.term > 0);

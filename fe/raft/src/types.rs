@@ -1,11 +1,11 @@
-//! The types openraft is told to use.
+//! The type configuration for openraft.
 
 use coffer_fe_meta::command::{Command, Outcome};
 use coffer_fe_meta::error::Error;
 use openraft::{BasicNode, ErrorSubject, ErrorVerb, StorageError, StorageIOError};
 
 openraft::declare_raft_types!(
-    /// Commands in, outcomes out.
+    /// openraft's type parameters: requests are commands and responses are outcomes.
     pub TypeConfig:
         D = Command,
         R = Outcome,
@@ -18,20 +18,17 @@ openraft::declare_raft_types!(
 
 /// Id of a frontend in Raft.
 pub type NodeId = u64;
-/// A log entry.
 pub(super) type Entry = openraft::Entry<TypeConfig>;
-/// Position in the log.
 pub(super) type LogId = openraft::LogId<NodeId>;
-/// Whom a frontend voted for.
+/// A frontend's term and the candidate it voted for.
 pub(super) type Vote = openraft::Vote<NodeId>;
-/// What a snapshot holds, and up to where.
+/// A snapshot's last log id and membership.
 pub(super) type SnapshotMeta = openraft::SnapshotMeta<NodeId, BasicNode>;
-/// Who votes, and since which entry.
+/// The membership, and the log entry that established it.
 pub(super) type Membership = openraft::StoredMembership<NodeId, BasicNode>;
-/// Openraft stops at any of these, and the process with it.
+/// A storage error, which stops openraft and the process.
 pub(super) type Stop = StorageError<NodeId>;
 
-/// Our error as one that stops openraft.
 pub(super) fn stop(subject: ErrorSubject<NodeId>, verb: ErrorVerb, error: &Error) -> Stop {
     StorageIOError::new(subject, verb, openraft::AnyError::new(error)).into()
 }

@@ -1,7 +1,7 @@
-//! New rules for the log come into force when the last frontend knows them.
+//! Activates a new feature version once every frontend supports it.
 //!
-//! The leader asks all others which [`feature_version`] they know, until those that it knows itself hold. One that does not answer may
-//! be of an earlier build, and is waited for. One that has not joined yet says what it knows when it does.
+//! The leader polls the other frontends for their [`feature_version`] until its own is active. It waits for unreachable
+//! ones, which may run an older release. A frontend that has not joined yet reports its version when it joins.
 
 use crate::core::Core;
 use crate::handle::Meta;
@@ -13,10 +13,9 @@ use coffer_stdx::shutdown::Shutdown;
 use futures::future::join_all;
 use std::time::Duration;
 
-/// Between two rounds of questions.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Raise the rules when all frontends know newer ones, while this one leads, until `shutdown`.
+/// Until `shutdown`, and while this frontend leads, activates a newer feature version once all frontends support it.
 pub async fn supervise(meta: Meta, shutdown: Shutdown) {
     let Some((core, _)) = meta.core() else { return };
     meta.while_leading(&shutdown, || run(&meta, core)).await;
@@ -50,7 +49,7 @@ async fn raise(meta: &Meta, core: &Core) -> Result<()> {
     Ok(())
 }
 
-/// What all know, this build included, when that is more than what holds.
+/// The highest version that all frontends support, if it is above the active one.
 fn raised(now: u32, others: impl Iterator<Item = u32>) -> Option<u32> {
     Some(others.fold(feature_version::KNOWN, u32::min)).filter(|all| *all > now)
 }

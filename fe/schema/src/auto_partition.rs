@@ -12,7 +12,7 @@ use std::fmt::Write;
 pub use coffer_ddl::properties::AUTO_PARTITION;
 
 const SECOND_US: i64 = 1_000_000;
-/// Characters of a LIST partition's name that show its values.
+/// Maximum characters of a LIST partition's name that show its values.
 const READABLE_CHARS: usize = 40;
 
 /// How loads create partitions.
@@ -20,9 +20,9 @@ const READABLE_CHARS: usize = 40;
 pub enum Rule {
     /// One partition per key.
     List,
-    /// Periods of so many microseconds. All periods count from 0001-01-01, a Monday.
+    /// Periods of this many microseconds. All periods count from 0001-01-01, a Monday.
     Fixed(i64),
-    /// Periods of so many months.
+    /// Periods of this many months.
     Months(i32),
 }
 
@@ -85,7 +85,7 @@ impl Rule {
         Some((format!("p{digits}"), KeyRange::new(vec![bound(lower)], vec![bound(upper)])))
     }
 
-    /// The start and the end of the period that holds a time, microseconds.
+    /// The start and end of the period that contains `time`, in microseconds.
     fn period(self, time: i64) -> Option<(i64, i64)> {
         match self {
             Rule::List => None,
@@ -106,7 +106,8 @@ impl Rule {
     }
 }
 
-/// The letters and digits of the values. A hash follows unless that text, ignoring case, identifies the key.
+/// Names a LIST partition after the letters and digits of its values. A hash is appended unless that text, ignoring
+/// case, identifies the key.
 fn list_name(key: &[ListValue], kinds: &[ColumnType]) -> String {
     let values: Vec<String> = key.iter().zip(kinds).map(|(value, kind)| value.format(*kind)).collect();
     let plain = |value: &String| value.chars().filter(char::is_ascii_alphanumeric).collect::<String>();
@@ -117,7 +118,7 @@ fn list_name(key: &[ListValue], kinds: &[ColumnType]) -> String {
     let is_exact = |value: &String| value.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     let is_lossless = key.iter().zip(kinds).zip(&values).all(|(typed, value)| is_date(typed) || is_exact(value));
     if !is_lossless || readable.len() == READABLE_CHARS || name.starts_with("placeholder_") {
-        // The quotes tell NULL from the text NULL.
+        // Quoting distinguishes NULL from the string "NULL".
         let marked = key.iter().zip(&values).map(|(value, text)| match value {
             ListValue::Null => text.clone(),
             _ => coffer_ddl::properties::quoted(text),

@@ -1,9 +1,8 @@
-//! Colocation groups (`colocate_with`): tables of one database whose buckets of the same number lie on the same backends.
+//! Colocation groups (`colocate_with`): tables of one database whose equally numbered buckets are on the same backends.
 //! Pure.
 //!
-//! A group is what its tables say: it begins with the first table that names it and ends with the last. All its tables
-//! have the same number and types of distribution columns, buckets and replicas; the places of a new partition are those
-//! of a partition that is there.
+//! A group has no record of its own; it exists while any table names it. Its tables have the same distribution column
+//! types, bucket count and replica count. A new partition copies the placement of an existing one.
 
 use crate::dynamic::spec;
 use coffer_fe_meta::catalog::database::Database;
@@ -25,7 +24,7 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// That of a table; `None` when nothing says how many buckets it has.
+    /// A table's shape; `None` if its bucket count is unknown.
     pub fn of(table: &Table) -> Option<Shape> {
         let column = |name: &String| Some((name.clone(), table.schema.columns[table.schema.index_of(name)?].kind));
         Some(Shape {
@@ -45,13 +44,13 @@ fn members<'a>(database: &'a Database, group: &'a str) -> impl Iterator<Item = &
     database.tables.values().filter(move |table| group_of(table) == Some(group))
 }
 
-/// Where the buckets of a group lie; `None` while no table of it has a partition.
+/// The placement of a group's buckets; `None` while none of its tables has a partition.
 pub fn places(database: &Database, group: &str) -> Option<Placement> {
     let partition = members(database, group).find_map(|table| table.partitions.values().next())?;
     Some(partition.tablets.iter().map(|tablet| tablet.replicas.clone()).collect())
 }
 
-/// Whether a table of this shape may join a group.
+/// Checks that a table of this shape may join a group.
 pub fn check(database: &Database, group: &str, shape: &Shape) -> Result<()> {
     if shape.columns.is_empty() {
         return Err(Error::invalid("Random distribution for colocate table is unsupported"));
@@ -83,7 +82,7 @@ pub fn check(database: &Database, group: &str, shape: &Shape) -> Result<()> {
     Ok(())
 }
 
-/// Refuse partitions made ahead of time with other buckets or replicas than the group has.
+/// Rejects dynamic partition settings whose bucket or replica count differs from the group's.
 pub fn check_ahead(properties: &Properties, (buckets, replicas): (u32, u32)) -> Result<()> {
     let Some(spec) = spec::read(properties).ok().flatten().filter(|spec| spec.enable) else { return Ok(()) };
     for (what, own, usual) in [("bucket", spec.buckets, buckets), ("replication", spec.replicas, replicas)] {
@@ -96,7 +95,7 @@ pub fn check_ahead(properties: &Properties, (buckets, replicas): (u32, u32)) -> 
     Ok(())
 }
 
-/// Whether every partition of a table lies as its group does, so that it may join as it is.
+/// Whether every partition of a table has the group's placement, so that it can join without moving data.
 pub fn lies_as(table: &Table, places: &Placement) -> bool {
     table.partitions.values().all(|partition| {
         partition.tablets.len() == places.len()

@@ -1,11 +1,11 @@
-//! Properties of tables that are known, kept and shown, and have no effect: their names, and what their values may be. Pure.
+//! Table properties that are accepted, stored and shown but have no effect, and their valid values. Pure.
 //!
-//! A value that would be wrong where the property acts is refused here too. A property that would change which rows a table
-//! holds is refused as not supported, unless its value turns it off.
+//! Values are validated as if the property took effect. A property that would change a table's rows is rejected as
+//! unsupported, unless its value turns it off.
 
 use coffer_fe_meta::error::{Error, Result};
 
-/// The keys and what they may be, sorted.
+/// The ignored keys and their valid values, sorted by key.
 const INERT: [(&str, Shape); 43] = [
     ("_auto_bucket", Shape::Bool),
     ("binlog.enable", Shape::Bool),
@@ -97,9 +97,9 @@ const UNCHECKED: [&str; 43] = [
     "vertical_compaction_num_columns_per_group",
     "warehouse",
 ];
-/// Families of such keys.
+/// Prefixes of keys whose values are not checked.
 const UNCHECKED_PREFIXES: [&str; 4] = ["changelog.", "data_sort.", "datacache.", "flat_json."];
-/// Keys, or families of them, that change which rows a table holds: the values that turn them off, and what to do instead.
+/// Keys or key prefixes that would change a table's rows, each with the values that turn it off and an alternative.
 const UNSUPPORTED: [(&str, &[&str], &str); 6] = [
     ("function_column.enable_row_ttl", &["false"], EXPIRY),
     ("function_column.", &[], "name a column of the table with function_column.sequence_col in CREATE TABLE"),
@@ -109,13 +109,12 @@ const UNSUPPORTED: [(&str, &[&str], &str); 6] = [
     ("sequence_mapping.", &[], "use one sequence column, function_column.sequence_col"),
 ];
 const EXPIRY: &str = "remove it to keep all rows, or let partition_live_number drop old partitions";
-/// What a column's bytes may be packed with elsewhere.
+/// The compression names that Doris and StarRocks accept.
 const COMPRESSIONS: [&str; 10] =
     ["DEFAULT_COMPRESSION", "GZIP", "LZ4", "LZ4F", "LZ4HC", "LZ4_FRAME", "NO_COMPRESSION", "SNAPPY", "ZLIB", "ZSTD"];
-/// The bounds of a bloom filter's rate of false answers.
+/// The valid range of a bloom filter's false positive rate.
 const FPP: std::ops::RangeInclusive<f64> = 0.0001..=0.05;
 
-/// What the value of a property may be.
 #[derive(Clone, Copy)]
 pub(crate) enum Shape {
     Any,
@@ -124,14 +123,13 @@ pub(crate) enum Shape {
     TimeUnit,
     AtLeast(i64),
     Between(i64, i64),
-    /// What it is called, and the words.
+    /// One of a list of words: the setting's name for error messages, and the words.
     OneOf(&'static str, &'static [&'static str]),
     Compression,
     Fpp,
 }
 
 impl Shape {
-    /// Refuse what is no such value.
     pub(crate) fn check(self, key: &str, value: &str) -> Result<()> {
         let given = value.trim();
         let number = given.parse::<i64>().ok();
@@ -164,7 +162,7 @@ impl Shape {
     }
 }
 
-/// One of the list; `zstd(3)` and `zlib(3)` name a level.
+/// Whether the value is in [`COMPRESSIONS`], optionally with a level as in `zstd(3)`.
 fn is_compression(given: &str) -> bool {
     let (name, level) = match given.strip_suffix(')').and_then(|rest| rest.split_once('(')) {
         Some((name, level)) => (name.trim(), level.trim().parse::<u8>().is_ok()),
@@ -173,7 +171,6 @@ fn is_compression(given: &str) -> bool {
     level && COMPRESSIONS.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// Whether a key is one of these.
 pub(crate) fn is_known(key: &str) -> bool {
     find(key).is_some()
 }
@@ -184,7 +181,7 @@ fn find(key: &str) -> Option<Shape> {
     checked.or(is_unchecked.then_some(Shape::Any))
 }
 
-/// Check a key that is of this list or of none, and its value.
+/// Validates an ignored property's value, and rejects unsupported and unknown keys.
 pub(crate) fn check(key: &str, value: &str) -> Result<()> {
     if let Some((_, off, instead)) = UNSUPPORTED.iter().find(|(name, ..)| key.starts_with(name) && !is_known(key)) {
         let is_off = value.is_empty() || off.iter().any(|off| off.eq_ignore_ascii_case(value.trim()));

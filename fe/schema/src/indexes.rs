@@ -1,8 +1,8 @@
-//! INDEX in CREATE TABLE and ALTER TABLE: checked, kept as it is written, shown, and without effect. Pure.
+//! INDEX definitions in CREATE TABLE and ALTER TABLE: validated, stored and shown, but without effect. Pure.
 //!
-//! Definitions are kept among the properties of a table, under keys that no statement can give (`index:` and a number), so
-//! that whatever carries those carries them: the log, the image, backups. Tables only skip what their key and their ranges
-//! tell; an index would make some queries faster and none different.
+//! They are stored as table properties under keys that no statement can set (`index:` and a number), so the log,
+//! metadata images and backups carry them automatically. Scans skip data only by key and partition range; an index
+//! would speed up some queries but change no result.
 
 use crate::properties::BLOOM_FILTER_COLUMNS;
 use crate::text::quoted;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 pub use coffer_ddl::properties::index_definitions;
 
-/// The definitions as properties of the table, in their order.
+/// Validates index definitions and encodes them, in order, as table properties.
 pub fn kept(indexes: &[Index], schema: &Schema) -> Result<Properties> {
     if indexes.len() > limits::MAX_INDEXES {
         return Err(Error::limit(format!("a table has at most {} indexes", limits::MAX_INDEXES)));
@@ -44,7 +44,7 @@ pub fn kept(indexes: &[Index], schema: &Schema) -> Result<Properties> {
     Ok(kept)
 }
 
-/// A definition as it can be read again.
+/// Formats an index definition so that it can be parsed again.
 fn written(index: &Index) -> String {
     let columns: Vec<String> = index.columns.iter().map(|name| quote_identifier(name)).collect();
     let mut out = format!("INDEX {} ({})", quote_identifier(&index.name), columns.join(", "));
@@ -62,27 +62,27 @@ fn written(index: &Index) -> String {
     out
 }
 
-/// The definitions, each with the key of its property.
+/// Parses the stored index definitions, each with its property key.
 pub fn read(properties: &BTreeMap<String, String>) -> Vec<(String, Index)> {
     let written = properties.iter().filter(|(key, _)| key.starts_with(PREFIX));
-    // What was written here can be read.
+    // Text written by this module always parses.
     written.filter_map(|(key, text)| Some((key.clone(), coffer_fe_sql::index(text).ok()?))).collect()
 }
 
-/// The properties that are definitions.
+/// The properties that hold index definitions.
 pub fn only(properties: &BTreeMap<String, String>) -> Properties {
     let indexes = properties.iter().filter(|(key, _)| key.starts_with(PREFIX));
     indexes.map(|(key, text)| (key.clone(), text.clone())).collect()
 }
 
-/// What to set so that `before` becomes `after`; an empty value takes a key away.
+/// The property changes that turn `before` into `after`. An empty value removes a key.
 pub fn difference(before: &Properties, after: &Properties) -> Properties {
     let gone = before.keys().filter(|key| !after.contains_key(*key)).map(|key| (key.clone(), String::new()));
     let new = after.iter().filter(|(key, value)| before.get(*key) != Some(value));
     gone.chain(new.map(|(key, value)| (key.clone(), value.clone()))).collect()
 }
 
-/// A column goes, and with it the indexes that have it.
+/// Removes the indexes that use a dropped column, and removes it from column lists.
 pub fn forget_column(properties: &mut Properties, name: &str) {
     for (key, index) in read(properties) {
         if index.columns.iter().any(|column| column.eq_ignore_ascii_case(name)) {
@@ -92,7 +92,7 @@ pub fn forget_column(properties: &mut Properties, name: &str) {
     column_lists(properties, |column| (!column.eq_ignore_ascii_case(name)).then(|| column.to_owned()));
 }
 
-/// A column gets another name in the definitions that have it.
+/// Renames a column in the index definitions that use it.
 pub fn rename_column(properties: &mut Properties, name: &str, to: &str) -> Result<()> {
     let renamed = |column: &str| if column.eq_ignore_ascii_case(name) { to.to_owned() } else { column.to_owned() };
     for (key, mut index) in read(properties) {
@@ -107,7 +107,7 @@ pub fn rename_column(properties: &mut Properties, name: &str, to: &str) -> Resul
     Ok(())
 }
 
-/// Change the names in ORDER BY and in the property that lists columns with bloom filters.
+/// Renames or removes columns in ORDER BY and in the bloom filter column list.
 fn column_lists(properties: &mut Properties, change: impl Fn(&str) -> Option<String>) {
     let sorted =
         properties.remove(ORDER_BY).and_then(|list| coffer_fe_sql::column_list(&list).ok()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Hours, days, weeks, months and years as partitions: where they begin and what they are called. Pure.
+//! Boundaries and names of hourly, daily, weekly, monthly and yearly partitions. Pure.
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::limits;
@@ -8,10 +8,10 @@ use coffer_table::list::number_of_day;
 use coffer_table::{Bound, ColumnType, KeyRange, Scalar};
 
 const HOUR_US: i64 = 3_600_000_000;
-/// The name of a partition of FROM ... TO ... begins so.
+/// The name prefix of partitions created by FROM ... TO.
 pub const STEP_PREFIX: &str = "p_";
 
-/// A whole hour.
+/// A point in time, with a precision of one hour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment {
     /// Days since 1970-01-01.
@@ -21,13 +21,13 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// The hour that this belongs to, microseconds since 1970.
+    /// The hour that contains a time given in microseconds since 1970.
     pub fn at(micros: i64) -> Moment {
         let hour = micros.rem_euclid(DAY_US) / HOUR_US;
         Moment { days: micros.div_euclid(DAY_US) as i32, hour: hour as u32 }
     }
 
-    /// Later by so many units, or earlier; the day of the month stays where the month has it.
+    /// Adds `count` units, which may be negative. The day of the month is kept if the new month has it.
     pub fn plus(self, unit: StepUnit, count: i64) -> Option<Moment> {
         let moved = match unit {
             StepUnit::Hour => {
@@ -54,7 +54,7 @@ impl Moment {
         Some(Moment { days, ..self })
     }
 
-    /// As a value of a partition column; `None` for types that hold no time.
+    /// Converts to a partition column value; `None` for types that cannot hold a time.
     pub fn scalar(self, kind: ColumnType) -> Option<Scalar> {
         match kind {
             ColumnType::Date => Some(Scalar::Date(self.days)),
@@ -66,7 +66,7 @@ impl Moment {
         }
     }
 
-    /// `2024022913`, `20240229`, `2024_09`, `202402`, `2024`.
+    /// The period's name for a unit: `2024022913`, `20240229`, `2024_09`, `202402` or `2024`.
     pub fn label(self, unit: StepUnit) -> String {
         let (year, month, day) = calendar::date_of(self.days);
         match unit {
@@ -78,7 +78,7 @@ impl Moment {
         }
     }
 
-    /// Week of the year; the first is that of January 1, each begins on Monday.
+    /// The week of the year. Week 1 contains January 1, and weeks start on Monday.
     fn week(self) -> i32 {
         let (year, _, _) = calendar::date_of(self.days);
         let first = u32::try_from(year).ok().and_then(|year| calendar::days_of(year, 1, 1)).unwrap_or(self.days);
@@ -86,13 +86,13 @@ impl Moment {
     }
 }
 
-/// 0 for Monday.
+/// The weekday of a day since 1970-01-01, with 0 for Monday.
 pub fn weekday(days: i32) -> i32 {
     // 1970-01-01 was a Thursday.
     (days + 3).rem_euclid(7)
 }
 
-/// FROM ... TO ... INTERVAL, in order; the last one ends at TO.
+/// The partitions of FROM ... TO ... INTERVAL, in order. The last one ends at TO.
 pub fn steps(
     (from, to): (&str, &str),
     (every, unit): (u32, Option<StepUnit>),
@@ -130,7 +130,7 @@ pub fn steps(
             let most = limits::MAX_PARTITIONS_PER_TABLE;
             return Err(Error::limit(format!("a table has at most {most} partitions; use a longer INTERVAL")));
         }
-        // Counted from the start, so that the 31st comes back after February.
+        // Count from the start, so that a step from the 31st returns to the 31st after February.
         let passed = i64::try_from(made.len()).unwrap_or(i64::MAX).saturating_mul(i64::from(every));
         let (label, next) = match start {
             None => {

@@ -1,9 +1,9 @@
-//! Which backends get the replicas of new tablets. Pure.
+//! Chooses the backends for the replicas of new tablets. Pure.
 //!
-//! The replicas of a tablet go to distinct backends, on distinct hosts as far as there are some. The tablets of one statement
-//! spread over all backends in proportion to the free bytes of their disks, so that no table lies on one of them alone, and
-//! disks fill up together; of those that are equal, the one with the fewest tablets for its free bytes is first, so that small
-//! tables spread too, and then the one that was chosen longest ago. Backends that are nearly full come last.
+//! A tablet's replicas go to distinct backends, on distinct hosts where possible. The tablets of one statement are
+//! spread over all backends in proportion to free disk space, so that no table is on a single backend and disks fill
+//! evenly. Ties go to the backend with the fewest tablets relative to its free space, which spreads small tables too,
+//! and then to the least recently chosen. Nearly full backends come last.
 
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::command::Placement;
@@ -13,49 +13,50 @@ use coffer_proto::ids::BackendId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// A backend whose disks are fuller than this comes last, percent.
+/// Disk usage, in percent, above which a backend is chosen last.
 const NEARLY_FULL: u64 = 90;
-/// What a tablet weighs where most bytes are free, in quarters: smaller differences of free bytes do not count.
+/// The weight of one tablet on the backend with the most free space. Weights are integers, so free space ratios are
+/// rounded to quarters.
 const QUARTERS: u64 = 4;
 
-/// A backend that may take tablets.
+/// A backend that may receive tablets.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
-    /// It.
+    /// The backend's id.
     pub backend: BackendId,
-    /// The machine it is on; what has the same name here is lost together.
+    /// The backend's host. Backends with the same host share a failure domain.
     pub host: &'a str,
-    /// The replicas it has now.
+    /// The backend's current number of replicas.
     pub tablets: u64,
-    /// Bytes of its disks; 0 when they are not known.
+    /// The total disk capacity; 0 if unknown.
     pub total_bytes: u64,
-    /// Of those, free ones.
+    /// The free disk space.
     pub available_bytes: u64,
 }
 
-/// How much speaks against a backend, the heaviest first.
+/// A backend's sort key, most significant field first. Lower is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     nearly_full: bool,
-    /// What it got from these [`Places`].
+    /// The weighted number of replicas assigned by this [`Places`].
     given: u64,
-    /// All that it has.
+    /// The weighted number of all the backend's replicas.
     load: u64,
-    /// When it was chosen last.
+    /// When the backend was last chosen.
     turn: u64,
     backend: BackendId,
 }
 
-/// What does not change of a backend.
+/// A backend's attributes that stay fixed during placement.
 #[derive(Debug, Clone, Copy)]
 struct Constant {
-    /// What one more tablet adds to its load.
+    /// The load that one more tablet adds.
     weight: u64,
-    /// The number of its host.
+    /// The index of the backend's host.
     host: usize,
 }
 
-/// Backends that may take tablets.
+/// Assigns new tablets to a set of candidate backends.
 #[derive(Debug)]
 pub struct Places {
     heap: BinaryHeap<Reverse<Rank>>,
@@ -65,7 +66,8 @@ pub struct Places {
 }
 
 impl Places {
-    /// The backends that are alive and not decommissioned. `disk_space` gives the total and available bytes of a live one.
+    /// Creates a placer from the live backends that are not decommissioned. `disk_space` returns the total and
+    /// available bytes of a live backend.
     pub fn living(state: &State, disk_space: impl Fn(BackendId) -> Option<(u64, u64)>) -> Places {
         let mut candidates = BTreeMap::new();
         for known in state.backends.values().filter(|backend| !backend.decommissioned) {
@@ -81,13 +83,13 @@ impl Places {
         Places::among(&candidates.into_values().collect::<Vec<_>>())
     }
 
-    /// Backends of which only the number of replicas is known.
+    /// Creates a placer from backends of which only the replica count is known.
     pub fn new(backends: impl IntoIterator<Item = (BackendId, u64)>) -> Places {
         let unknown = |(backend, tablets)| Candidate { backend, host: "", tablets, total_bytes: 0, available_bytes: 0 };
         Places::among(&backends.into_iter().map(unknown).collect::<Vec<_>>())
     }
 
-    /// The backends that may be used.
+    /// Creates a placer for these candidates.
     pub fn among(candidates: &[Candidate<'_>]) -> Places {
         let most = candidates.iter().map(|candidate| candidate.available_bytes).max().unwrap_or(0);
         let weight = |candidate: &Candidate<'_>| {
@@ -122,22 +124,22 @@ impl Places {
         self.heap.len()
     }
 
-    /// Whether a backend is one of them.
+    /// Whether a backend is a candidate.
     pub fn has(&self, backend: BackendId) -> bool {
         self.constants.contains_key(&backend)
     }
 
-    /// Whether two of them run on one host.
+    /// Whether two candidates run on the same host.
     pub fn same_host(&self, one: BackendId, other: BackendId) -> bool {
         self.constants.get(&one).zip(self.constants.get(&other)).is_some_and(|(one, other)| one.host == other.host)
     }
 
-    /// Whether there is none.
+    /// Whether there are no candidates.
     pub fn is_empty(&self) -> bool {
         self.heap.is_empty()
     }
 
-    /// Places for the buckets of one partition.
+    /// Chooses the backends for each bucket of one partition.
     pub fn place(&mut self, buckets: u32, replicas: u32) -> Result<Placement> {
         if self.len() < replicas as usize {
             return Err(too_few(replicas, self.len()));
@@ -156,17 +158,17 @@ impl Places {
         Ok(placement)
     }
 
-    /// Take the backends of one tablet out of the heap.
+    /// Pops the backends for one tablet from the heap.
     fn choose(&mut self, replicas: usize) -> Result<Vec<Rank>> {
         let mut chosen = Vec::with_capacity(replicas);
         let mut taken = BTreeSet::new();
-        // Better ones on hosts that have a replica already: they wait until every host has one.
+        // Better-ranked backends on hosts that already have a replica. They are deferred until every host has one.
         let mut near = Vec::new();
         while chosen.len() < replicas {
             if taken.len() == self.hosts {
                 self.heap.extend(near.drain(..).map(Reverse));
             }
-            // The caller made sure that there are enough.
+            // The caller checked that there are enough backends.
             let Some(Reverse(next)) = self.heap.pop() else { return Err(too_few(replicas as u32, chosen.len())) };
             let host = self.constants.get(&next.backend).map_or(0, |constant| constant.host);
             if taken.len() < self.hosts && taken.contains(&host) {
@@ -181,7 +183,7 @@ impl Places {
     }
 }
 
-/// What to say when there are fewer living backends than replicas.
+/// The error for having fewer live backends than replicas.
 pub fn too_few(replicas: u32, alive: usize) -> Error {
     Error::unavailable(format!(
         "replication num should be less than the number of available backends. replication num is {replicas}, available \
@@ -207,7 +209,7 @@ mod tests {
         let placement = places.place(9, 2).unwrap();
         assert!(placement.iter().all(|replicas| replicas.len() == 2 && replicas[0] != replicas[1]));
         assert_eq!(counts(&placement), BTreeMap::from([(1, 6), (2, 6), (3, 6)]));
-        // The next partition goes on where this one ended.
+        // The next partition continues where this one ended.
         let next = places.place(1, 2).unwrap();
         let after = places.place(2, 2).unwrap();
         assert_eq!(counts(&next).len() + counts(&after).len(), 2 + 3);
@@ -233,7 +235,7 @@ mod tests {
         };
         let three = [candidate(1, "a", 4 * TIB, TIB), candidate(2, "b", 3 * TIB, 3 * TIB), candidate(3, "c", 0, 0)];
         assert_eq!(placed(&three, 70, 1), BTreeMap::from([(1, 10), (2, 30), (3, 30)]));
-        // Some more or less is the same.
+        // Small differences in free space are ignored.
         let equal = [candidate(1, "a", TIB, TIB / 2), candidate(2, "b", TIB, TIB / 2 + TIB / 40)];
         assert_eq!(placed(&equal, 200, 1), BTreeMap::from([(1, 100), (2, 100)]));
         let full = [candidate(1, "a", TIB, TIB), candidate(2, "b", TIB, TIB / 20)];
@@ -246,7 +248,7 @@ mod tests {
     #[test]
     fn replicas_of_a_tablet_are_on_other_hosts_as_far_as_there_are_some() {
         let hosts = BTreeMap::from([(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
-        // The other hosts are the worse choice otherwise: nearly full, or with much on them.
+        // The other hosts would otherwise rank lower, being nearly full or heavily loaded.
         let mut all: Vec<Candidate<'_>> = hosts.iter().map(|(id, host)| candidate(*id, host, TIB, TIB)).collect();
         (all[3].available_bytes, all[4].tablets) = (TIB / 20, 1_000);
         let apart = |replicas: u32| {

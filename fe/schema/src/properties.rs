@@ -1,8 +1,8 @@
-//! PROPERTIES of tables: which keys are known, and what their values may be. Pure.
+//! Validates the PROPERTIES of tables. Pure.
 //!
-//! `replication_num` acts. The other known keys describe storage or background work that Coffer decides by itself or does
-//! not do yet (`ignored_properties`); they are kept and shown, so that statements and backups of such tables go through unchanged. Any
-//! other key is refused by name.
+//! `replication_num` takes effect. The other known keys describe storage or background work that Coffer manages itself
+//! or does not do (`ignored_properties`). They are stored and shown, so that statements and backups with them work
+//! unchanged. Any other key is rejected by name.
 
 use crate::ignored_properties::{self, Shape};
 use coffer_ddl::properties::{DEFAULT_TAG, ORDER_BY, allocated_replicas};
@@ -18,17 +18,16 @@ pub use coffer_ddl::properties::{AUTO_BUCKET, REPLICATION_ALLOCATION, REPLICATIO
 pub use coffer_fe_meta::catalog::table::COLOCATE_WITH;
 const DYNAMIC: &str = "dynamic_partition.";
 
-/// Only of UNIQUE KEY tables: rows with equal keys are made one as they are read either way.
+/// Valid only on UNIQUE KEY tables. Rows with equal keys are merged on read whatever its value.
 const MERGE_ON_WRITE: &str = "enable_unique_key_merge_on_write";
-/// Columns of the table.
+/// The property that lists the columns with bloom filters.
 pub const BLOOM_FILTER_COLUMNS: &str = "bloom_filter_columns";
 
-/// Periods from now that a property may name; how many there can be at once is told by `max_dynamic_partition_num`.
+/// The largest period offset that a property may have. `max_dynamic_partition_num` limits the number of partitions.
 const FARTHEST: i64 = i32::MAX as i64;
-/// Of the dynamic partition properties, those that do nothing.
+/// The dynamic partition properties that have no effect.
 const INERT_DYNAMIC: [&str; 3] =
     ["dynamic_partition.hot_partition_num", "dynamic_partition.storage_medium", "dynamic_partition.storage_policy"];
-/// What a dynamic partition property may be.
 const DYNAMIC_KEYS: [(&str, Shape); 17] = [
     ("buckets", Shape::Between(1, limits::MAX_BUCKETS as i64)),
     ("create_history_partition", Shape::Bool),
@@ -49,12 +48,12 @@ const DYNAMIC_KEYS: [(&str, Shape); 17] = [
     ("time_zone", Shape::Text),
 ];
 
-/// Checked properties of CREATE TABLE.
+/// The validated properties of CREATE TABLE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableProperties {
-    /// As given; without one the caller decides.
+    /// The requested replica count; if `None`, the caller picks a default.
     pub replication_num: Option<u32>,
-    /// All others, to be kept.
+    /// All other properties, which are stored with the table.
     pub kept: Properties,
 }
 
@@ -77,7 +76,7 @@ pub fn for_create(properties: &Properties) -> Result<TableProperties> {
     Ok(TableProperties { replication_num: number.or(allocation), kept })
 }
 
-/// A list of columns that is a set is shown in one order.
+/// Sorts the bloom filter column list, so that it has a canonical form.
 fn in_order(properties: &mut Properties) {
     if let Some(columns) = properties.get_mut(BLOOM_FILTER_COLUMNS) {
         let mut names: Vec<&str> = columns.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
@@ -86,7 +85,7 @@ fn in_order(properties: &mut Properties) {
     }
 }
 
-/// Check what must fit the columns and the keys of the table.
+/// Checks the properties that depend on the table's columns and keys.
 pub fn fit(kept: &Properties, schema: &Schema) -> Result<()> {
     if kept.contains_key(MERGE_ON_WRITE) && schema.model != Model::Unique {
         return Err(Error::invalid(format!("{MERGE_ON_WRITE} property only support unique key table")));
@@ -104,7 +103,7 @@ pub fn fit(kept: &Properties, schema: &Schema) -> Result<()> {
     Ok(())
 }
 
-/// Only partitions that are periods of time can expire.
+/// Checks that partition expiry is set only on a table with time-range partitions.
 pub fn fit_partitions(properties: &Properties, list: bool, kinds: &[ColumnType]) -> Result<()> {
     match (partition_retention::limit(properties), kinds) {
         (None, _) => Ok(()),
@@ -115,7 +114,7 @@ pub fn fit_partitions(properties: &Properties, list: bool, kinds: &[ColumnType])
     }
 }
 
-/// What the client is told about properties and indexes that are kept and do nothing; `None` when there are none.
+/// The warning about properties and indexes that are stored but have no effect; `None` if there are none.
 pub fn without_effect(kept: &Properties, indexes: bool) -> Option<String> {
     let idle = |key: &&str| ignored_properties::is_known(key) || INERT_DYNAMIC.contains(key);
     let names: Vec<&str> = kept.keys().map(String::as_str).filter(idle).collect();
@@ -136,7 +135,7 @@ pub fn warning(kept: &Properties, indexes: bool) -> Option<String> {
     without_effect(kept, indexes).into_iter().chain(zone).reduce(|first, second| format!("{first}; {second}"))
 }
 
-/// Check the properties of a database: replicas of tables that do not say, and whatever else its owner wants to keep there.
+/// Validates a database's properties and returns its default replica count. Other keys are free-form.
 pub fn for_database(properties: &Properties) -> Result<Option<u32>> {
     if properties.len() > limits::MAX_PROPERTIES {
         return Err(Error::limit(format!("a database has at most {} properties", limits::MAX_PROPERTIES)));
@@ -151,7 +150,7 @@ pub fn for_database(properties: &Properties) -> Result<Option<u32>> {
     Ok(number.or(allocation))
 }
 
-/// Check the properties of one partition: replicas, and what is kept nowhere because it has no effect.
+/// Validates a partition's properties and returns its replica count. The others have no effect and are not stored.
 pub fn for_partition(properties: &Properties) -> Result<Option<u32>> {
     let checked = for_create(properties)?;
     match checked.kept.keys().find(|key| key.starts_with(DYNAMIC) || key.as_str() == COLOCATE_WITH) {
@@ -160,7 +159,7 @@ pub fn for_partition(properties: &Properties) -> Result<Option<u32>> {
     }
 }
 
-/// The number that ALTER TABLE ... SET gives to the only partition of a table; it stands alone.
+/// The replica count that ALTER TABLE ... SET gives an unpartitioned table. It must be the only property given.
 pub fn replicas_to_set(properties: &Properties, table: &Table) -> Result<Option<u32>> {
     let Some(key) = [REPLICATION_NUM, REPLICATION_ALLOCATION].into_iter().find(|key| properties.contains_key(*key))
     else {
@@ -202,7 +201,8 @@ pub fn for_alter(properties: &Properties) -> Result<()> {
     check_kept(&set)
 }
 
-/// What is stored for `default.replication_num` and its like: replicas of new partitions.
+/// The stored form of ALTER properties. `default.replication_num` and `default.replication_allocation` set the replica
+/// count of new partitions.
 pub fn stored(properties: &Properties) -> Result<Properties> {
     let mut stored = properties.clone();
     in_order(&mut stored);
@@ -255,7 +255,7 @@ fn replication_num(value: &str) -> Result<u32> {
     })
 }
 
-/// `tag.location.default: 3`. Backends have no tags, so only the total counts.
+/// Parses an allocation such as `tag.location.default: 3`. Backends have no tags, so only the total counts.
 fn allocation(value: &str) -> Result<u32> {
     let total = allocated_replicas(value).filter(|_| value.len() <= limits::MAX_TEXT_BYTES);
     let total = total.ok_or_else(|| Error::invalid(format!("Invalid replication allocation property: {value}")))?;

@@ -1,12 +1,12 @@
-//! How SHOW prints times, sizes and shares. Pure.
+//! Formats times, sizes and percentages for SHOW. Pure.
 
 pub use coffer_ddl::properties::quoted;
 use coffer_table::calendar;
 
-/// What stands for a time that has not come or a thing that is not there: text, as operators' scripts expect, not SQL NULL.
+/// The text for a missing time or value. Operators' scripts expect this string, not SQL NULL.
 pub const NONE: &str = "NULL";
 
-/// `2024-02-29 01:02:03`, UTC; [`NONE`] for 0.
+/// Formats a time in UTC as `2024-02-29 01:02:03`, or [`NONE`] for 0.
 pub fn time(ms: u64) -> String {
     match i64::try_from(ms.saturating_mul(1_000)) {
         Ok(micros) if ms > 0 => calendar::format_datetime(micros, 0),
@@ -14,7 +14,7 @@ pub fn time(ms: u64) -> String {
     }
 }
 
-/// `1.234 GB`, `17.000 B`, `0.000 `.
+/// Formats a size as `1.234 GB`, `17.000 B` or `0.000 `.
 pub fn size(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KB", "MB", "GB", "TB", "PB"];
     if bytes == 0 {
@@ -28,7 +28,7 @@ pub fn size(bytes: u64) -> String {
     format!("{value:.3} {}", UNITS[unit])
 }
 
-/// `12.34 %`.
+/// Formats a ratio as `12.34 %`.
 pub fn share(part: u64, whole: u64) -> String {
     let share = if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 };
     format!("{share:.2} %")

@@ -8,7 +8,7 @@ use coffer_stdx::secret::Secret;
 use sqlparser::tokenizer::Token;
 use std::collections::BTreeSet;
 
-/// The only catalog there is.
+/// The name of the only catalog.
 const CATALOG: &str = "internal";
 
 /// CREATE, ALTER and DROP of users and roles.
@@ -52,7 +52,7 @@ fn alter_user(cursor: &mut Cursor<'_>) -> Result<AccountStatement> {
     Ok(AccountStatement::AlterUser { name, if_exists, password })
 }
 
-/// What MySQL also knows about accounts.
+/// Refuses unsupported account options, such as password policies and locking.
 fn refuse_policies(cursor: &Cursor<'_>) -> Result<()> {
     let policies = [
         "PASSWORD_HISTORY",
@@ -101,7 +101,7 @@ fn digest(cursor: &mut Cursor<'_>) -> Result<NewPassword> {
     })
 }
 
-/// Behind SET PASSWORD: `[FOR 'u'[@'h']] = {PASSWORD('p') | 'p' | '*hash'}`.
+/// Parses the rest of SET PASSWORD: `[FOR 'u'[@'h']] = {PASSWORD('p') | 'p' | '*hash'}`.
 pub(super) fn set_password(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let name = if cursor.eat("FOR") { optional_current_user(cursor)? } else { None };
     cursor.need_token(&Token::Eq)?;
@@ -132,7 +132,7 @@ fn optional_current_user(cursor: &mut Cursor<'_>) -> Result<Option<AccountName>>
 /// `'user'[@'host']`, quoted or not.
 fn account_name(cursor: &mut Cursor<'_>) -> Result<AccountName> {
     let text = cursor.name("a user")?;
-    // Without quotes the tokenizer takes `eve@host` and `eve@` for words.
+    // The tokenizer reads unquoted `eve@host` and `eve@` as single words.
     if let Some((user, host)) = text.split_once('@') {
         let host = if host.is_empty() { cursor.name("a host")? } else { host.to_owned() };
         return AccountName::new(user, &rest_of_host(cursor, host));
@@ -158,7 +158,7 @@ fn domain() -> Error {
     Error::not_supported("users of a domain ('user'@('domain')) are not supported: use host patterns")
 }
 
-/// The tokenizer splits hosts that are not quoted at their dots.
+/// Rejoins an unquoted host name, which the tokenizer splits at its dots.
 fn rest_of_host(cursor: &mut Cursor<'_>, mut host: String) -> String {
     while *cursor.peek() == Token::Period {
         let Some(part) = cursor.nth_word(1).map(str::to_owned) else { break };
@@ -192,7 +192,7 @@ pub(super) fn revoke(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Account(AccountStatement::Revoke { what, from }))
 }
 
-/// What is granted, up to and with the word that names who gets it.
+/// Parses the privileges or roles, up to and including the `direction` keyword (TO or FROM).
 fn granted(cursor: &mut Cursor<'_>, direction: &str) -> Result<Granted> {
     let words = cursor.list(privilege_or_role)?;
     if cursor.eat("ON") {
@@ -210,7 +210,7 @@ fn granted(cursor: &mut Cursor<'_>, direction: &str) -> Result<Granted> {
     Ok(Granted::Roles(words.into_iter().map(|word| word.text).collect()))
 }
 
-/// A privilege, or the name of a role.
+/// A privilege or role name, as written.
 struct Word {
     text: String,
     quoted: bool,
@@ -260,7 +260,7 @@ fn privileges(words: &[Word], on: GrantOn) -> Result<Granted> {
     Ok(Granted::Privileges(found, on))
 }
 
-/// `*.*`, `db[.*]`, `db.table`, `*`, each with the one catalog in front or not; `RESOURCE 'name'`.
+/// Parses `*.*`, `db[.*]`, `db.table` or `*`, optionally prefixed by the catalog, or `RESOURCE 'name'`.
 fn grant_on(cursor: &mut Cursor<'_>) -> Result<GrantOn> {
     if cursor.eat("RESOURCE") {
         return cursor.name("a resource").map(GrantOn::Resource);
@@ -282,7 +282,7 @@ fn grant_on(cursor: &mut Cursor<'_>) -> Result<GrantOn> {
     match &parts[..] {
         [None, None] => Ok(GrantOn::Everything),
         [None] => Ok(GrantOn::Database(None)),
-        // One name is a database in these systems, unlike in MySQL.
+        // In Doris and StarRocks, unlike MySQL, a single name means a database.
         [Some(database)] | [Some(database), None] => Ok(GrantOn::Database(Some(database.clone()))),
         [Some(database), Some(table)] => {
             Ok(GrantOn::Table(ObjectName { database: Some(database.clone()), name: table.clone() }))

@@ -8,8 +8,8 @@ use crate::table::optional_partitions;
 use coffer_fe_meta::error::Result;
 use sqlparser::tokenizer::Token;
 
-/// `ADMIN {SHOW FRONTEND CONFIG [LIKE 'x'] | SET FRONTEND CONFIG ("key" = "value") | CLEAN TRASH [ON ("host:port")]}`, and the
-/// CONFIG of backends and brokers, with addresses behind CONFIG.
+/// Parses `ADMIN {SHOW FRONTEND CONFIG [LIKE 'x'] | SET FRONTEND CONFIG ("key" = "value") | CLEAN TRASH [ON
+/// ("host:port")]}`, and the backend and broker forms, which accept addresses after CONFIG.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat_all(&["ADMIN", "SHOW", "FRONTEND", "CONFIG"]) {
         return Ok(Statement::Cluster(ClusterStatement::ShowFrontendConfig { like: optional_like(cursor)? }));
@@ -60,7 +60,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Err(known::refuse(cursor))
 }
 
-/// Behind ADMIN SHOW REPLICA.
+/// Parses the rest of ADMIN SHOW REPLICA.
 fn replicas(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let status = cursor.need_one_of(&["STATUS", "DISTRIBUTION"])? == "STATUS";
     cursor.need("FROM")?;

@@ -1,4 +1,4 @@
-//! ALTER TABLE, and the INDEX statements that stand for it.
+//! ALTER TABLE, and the INDEX statements that are shorthand for it.
 
 use crate::ast::{
     AddPartitions, ColumnChange, Index, ObjectName, Place, Properties, Statement, TableChange, TableStatement,
@@ -8,7 +8,7 @@ use crate::{create_table, names};
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// Behind ALTER TABLE.
+/// Parses the rest of ALTER TABLE.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let table: ObjectName = cursor.object_name("a table name")?;
     if cursor.eat("SET") {
@@ -58,7 +58,7 @@ fn refuse(cursor: &Cursor<'_>) -> Error {
     cursor.expected("SET, ADD PARTITION, DROP PARTITION or RENAME")
 }
 
-/// Behind MODIFY PARTITION.
+/// Parses the rest of MODIFY PARTITION.
 fn modify_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     let all = [Token::LParen, Token::Mul, Token::RParen];
     let names = if all.iter().enumerate().all(|(at, token)| cursor.nth(at) == token) {
@@ -77,7 +77,7 @@ fn modify_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     Ok(TableChange::ModifyPartitions { names, properties })
 }
 
-/// Behind ADD PARTITION.
+/// Parses the rest of ADD PARTITION.
 fn add_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     let if_not_exists = cursor.is("IF");
     let partition = crate::partition_by::partition_after_word(cursor)?;
@@ -95,7 +95,7 @@ fn add_partitions(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     Ok(TableChange::AddPartitions(AddPartitions { partition, if_not_exists, bucket_columns, buckets }))
 }
 
-/// Behind ALTER TABLE name; `None` when something else stands here.
+/// Parses a schema change after `ALTER TABLE name`; `None` for any other clause.
 fn schema_change(cursor: &mut Cursor<'_>) -> Result<Option<TableChange>> {
     if cursor.is_one_of(&["ADD", "DROP", "MODIFY", "RENAME"]) && cursor.is_nth(1, "COLUMN") {
         let changes = cursor.list(column_changes)?;
@@ -156,7 +156,7 @@ fn column_changes(cursor: &mut Cursor<'_>) -> Result<Vec<ColumnChange>> {
     if cursor.is_one_of(&["TO", "FROM", "IN"]) {
         return Err(Error::not_supported("columns of rollups in ALTER TABLE are not supported: there are none"));
     }
-    // Some clients send properties of the change; there is nothing to set.
+    // Some clients send PROPERTIES with the change; they are ignored.
     cursor.optional_properties()?;
     Ok(changes)
 }
@@ -169,7 +169,7 @@ fn place(cursor: &mut Cursor<'_>) -> Result<Place> {
     if cursor.eat("AFTER") { cursor.name("a column name").map(Place::After) } else { Ok(Place::Same) }
 }
 
-/// Behind REPLACE WITH TABLE.
+/// Parses the rest of REPLACE WITH TABLE.
 fn replace(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     let with = cursor.name("a table name")?;
     let mut swap = true;
@@ -184,8 +184,8 @@ fn replace(cursor: &mut Cursor<'_>) -> Result<TableChange> {
     Ok(TableChange::Replace { with, swap })
 }
 
-/// `CREATE INDEX [IF NOT EXISTS] name ON table (columns) ...`, `DROP INDEX [IF EXISTS] name ON table` and `BUILD INDEX name ON
-/// table`: other words for the same; `None` when something else stands here.
+/// Parses `CREATE INDEX [IF NOT EXISTS] name ON table (columns) ...`, `DROP INDEX [IF EXISTS] name ON table` and `BUILD
+/// INDEX name ON table` as ALTER TABLE; `None` for any other statement.
 pub(super) fn index_statement(cursor: &mut Cursor<'_>) -> Result<Option<Statement>> {
     let on = |cursor: &mut Cursor<'_>| -> Result<(String, ObjectName)> {
         let name = cursor.name("an index name")?;

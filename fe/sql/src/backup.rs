@@ -120,7 +120,7 @@ fn restore_database(cursor: &mut Cursor<'_>) -> Result<RestoreDatabase> {
     Ok(RestoreDatabase { source, target, repository, as_of, objects, properties })
 }
 
-/// A label whose database stands elsewhere in the statement.
+/// Qualifies a label with the database of the DATABASE clause. Naming the database twice is an error.
 fn in_database(label: ObjectName, database: Option<String>) -> Result<ObjectName> {
     match (&label.database, database) {
         (Some(twice), Some(database)) => Err(Error::invalid(format!(
@@ -131,7 +131,7 @@ fn in_database(label: ObjectName, database: Option<String>) -> Result<ObjectName
     }
 }
 
-/// What other systems save besides databases.
+/// Refuses BACKUP and RESTORE of external catalogs.
 fn refuse_scope(cursor: &Cursor<'_>, statement: &str) -> Result<()> {
     let scope = if cursor.is("ALL") { "EXTERNAL" } else { cursor.peek_word().unwrap_or_default() };
     if scope.eq_ignore_ascii_case("EXTERNAL") {
@@ -164,7 +164,7 @@ pub(super) fn cancel(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Backup(kind(Cancel { database, label })))
 }
 
-/// `DROP SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`, behind DROP.
+/// `SNAPSHOT label {ON | FROM} repo [WHERE TIMESTAMP = "..."]`, after DROP.
 pub(super) fn drop_snapshot(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let (label, repository, timestamp) = stored_snapshot(cursor, "DROP")?;
     Ok(Statement::Backup(BackupStatement::DropSnapshot(DropSnapshot { label, repository, timestamp })))
@@ -237,8 +237,8 @@ fn objects(cursor: &mut Cursor<'_>) -> Result<Objects> {
     Ok(objects)
 }
 
-/// `ALL {TABLE | VIEW | MATERIALIZED VIEW | FUNCTION}[S]`. There are no materialized views and no functions, so that all of
-/// them are none.
+/// `ALL {TABLE | VIEW | MATERIALIZED VIEW | FUNCTION}[S]`. Coffer has no materialized views or functions, so those
+/// select nothing.
 fn all_of(cursor: &mut Cursor<'_>) -> Option<&'static str> {
     let kinds: [(&[&str], &str); 8] = [
         (&["ALL", "TABLES"], "TABLE"),

@@ -9,7 +9,7 @@ use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 use std::collections::BTreeSet;
 
-/// Clauses that change which rows are loaded and are not implemented, with the alternative.
+/// Unsupported clauses that would change which rows are loaded, each with the alternative to suggest.
 const UNSUPPORTED: [(&[&str], &str); 8] = [
     (&["MERGE"], "load the rows, then use DELETE"),
     (&["DELETE", "ON"], "load the rows, then use DELETE"),
@@ -28,7 +28,7 @@ const OPTIONS: [(&[&str], &str); 5] = [
     (&["FORMAT", "AS"], "format"),
     (&["COMPRESS_TYPE", "AS"], "compress_type"),
 ];
-/// Reserved words that end an expression. WITH does even inside parentheses, so that no expression swallows credentials.
+/// Keywords that end an expression. WITH ends it even inside parentheses, so it cannot swallow credentials.
 const EXPRESSION_ENDS: [&str; 6] = ["WITH", "PROPERTIES", "WHERE", "SET", "DELETE", "ORDER"];
 
 /// After LOAD LABEL: `[db.]label (DATA INFILE ... [, ...]) WITH ... [PROPERTIES (...)] [COMMENT "..."]`.
@@ -83,7 +83,7 @@ fn group(cursor: &mut Cursor<'_>) -> Result<(String, FileGroup)> {
     Ok((table, group))
 }
 
-/// Read one optional part; false if none follows.
+/// Parses one optional part of DATA INFILE; false if none follows.
 fn clause(cursor: &mut Cursor<'_>, group: &mut FileGroup) -> Result<bool> {
     refuse_unsupported(cursor)?;
     if let Some((_, name)) = OPTIONS.iter().find(|(words, _)| cursor.eat_all(words)) {

@@ -1,4 +1,4 @@
-//! ALTER SYSTEM: who belongs to the cluster.
+//! ALTER SYSTEM: changes to the cluster's nodes.
 
 use crate::ast::{AlterSystem, ClusterStatement, Statement};
 use crate::cursor::Cursor;
@@ -6,7 +6,7 @@ use crate::{known, names};
 use coffer_fe_meta::error::{Error, Result};
 use std::collections::BTreeSet;
 
-/// Behind ALTER SYSTEM.
+/// Parses the rest of ALTER SYSTEM.
 pub(super) fn alter_system(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let change = if cursor.eat_all(&["ADD", "BACKEND"]) {
         let added = addresses(cursor)?;
@@ -44,7 +44,7 @@ pub(super) fn alter_system(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Cluster(ClusterStatement::AlterSystem(change)))
 }
 
-/// Behind CANCEL DECOMMISSION BACKEND.
+/// Parses the rest of CANCEL DECOMMISSION BACKEND.
 pub(super) fn cancel_decommission(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Cluster(ClusterStatement::AlterSystem(AlterSystem::CancelDecommission(backends(cursor)?))))
 }
@@ -70,7 +70,7 @@ fn addresses(cursor: &mut Cursor<'_>) -> Result<Vec<String>> {
     no_twins(addresses)
 }
 
-/// Addresses or ids.
+/// Parses a list of backend addresses or ids.
 fn backends(cursor: &mut Cursor<'_>) -> Result<Vec<String>> {
     let backends = cursor.list(|cursor| {
         let backend = cursor.string("a quoted \"host:port\" or backend id")?;
@@ -90,7 +90,7 @@ fn no_twins(addresses: Vec<String>) -> Result<Vec<String>> {
     }
 }
 
-/// `host:port`; an IPv6 address stands in brackets.
+/// Validates `host:port`. An IPv6 address must be in brackets.
 fn check_address(address: &str) -> Result<()> {
     let good = address.rsplit_once(':').is_some_and(|(host, port)| {
         let bare = match host.strip_prefix('[') {

@@ -9,12 +9,12 @@ use coffer_mysql::quote_identifier;
 use coffer_table::{Aggregate, Column, ColumnType, Model, auto_increment};
 use sqlparser::tokenizer::Token;
 
-/// What may stand in the place of a column and Coffer does not do.
+/// Keywords of unsupported constraints in the column list.
 const CONSTRAINTS: [&str; 7] = ["PRIMARY", "UNIQUE", "FOREIGN", "CONSTRAINT", "CHECK", "FULLTEXT", "KEY"];
-/// Kinds of indexes, which are kept and do nothing.
+/// The accepted index kinds. Indexes are stored but have no effect.
 const INDEX_KINDS: [&str; 9] =
     ["INVERTED", "BITMAP", "NGRAM_BF", "NGRAMBF", "BLOOM_FILTER", "BLOOMFILTER", "GIN", "ANN", "VECTOR"];
-/// What may follow a column's type and Coffer does not do.
+/// Unsupported options after a column's type.
 const COLUMN_OPTIONS: [&str; 16] = [
     "PRIMARY",
     "UNIQUE",
@@ -38,7 +38,7 @@ fn not_supported(what: &str) -> Error {
     Error::not_supported(format!("{what} in CREATE TABLE is not supported"))
 }
 
-/// Behind CREATE TABLE.
+/// Parses the rest of CREATE TABLE.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_not_exists = cursor.if_not_exists();
     let table = cursor.object_name("a table name")?;
@@ -184,7 +184,7 @@ pub(super) fn index(cursor: &mut Cursor<'_>) -> Result<Index> {
     index_of(cursor, name)
 }
 
-/// Behind the name of an index.
+/// Parses an index definition after its name.
 pub(super) fn index_of(cursor: &mut Cursor<'_>, name: String) -> Result<Index> {
     names::check_common("index", &name)?;
     let columns = cursor.names("a column name")?;
@@ -241,7 +241,7 @@ fn current_timestamp(cursor: &mut Cursor<'_>, column: &Column) -> Result<String>
     Ok(if digits == 0 { "CURRENT_TIMESTAMP".to_owned() } else { format!("CURRENT_TIMESTAMP({digits})") })
 }
 
-/// What follows the columns, in any order, each once.
+/// Parses the clauses after the column list. Each may appear once, in any order.
 fn clauses(cursor: &mut Cursor<'_>, create: &mut CreateTable) -> Result<()> {
     let (mut distributed, mut internal) = (false, Properties::new());
     loop {

@@ -1,7 +1,7 @@
-//! A place in the tokens of one statement, and the small readings every grammar is made of.
+//! A cursor over the tokens of one statement, with the parsing primitives that every grammar uses.
 //!
-//! Words compare without regard to case and only where they are not quoted. A reading either moves behind what it
-//! read or fails with a syntax error; `eat` readings stay where they are when they do not match.
+//! Keywords match case-insensitively and only when unquoted. A primitive either consumes its tokens or returns a syntax
+//! error. The `eat` methods instead consume nothing when they do not match.
 
 use crate::ast::{ObjectName, Properties};
 use crate::grammar::Grammar;
@@ -12,17 +12,16 @@ use sqlparser::ast::Statement as Sql;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
-/// The dialect of everything we read.
 pub(super) static DIALECT: Grammar = Grammar;
 
-/// Of a longer INSERT only this much is read here; the rows are for the query engine. Bytes.
+/// Only this many bytes of a long INSERT are tokenized here. The query engine parses its rows.
 const HEAD_BYTES: usize = 64 * 1024;
-/// Stack for sqlparser; address space, used as far as a statement is deep.
+/// Stack size for sqlparser. It is only address space, used in proportion to a statement's depth.
 const PARSER_STACK_BYTES: usize = 64 * 1024 * 1024;
 /// Characters of the statement that a syntax error quotes.
 const EXCERPT_CHARS: usize = 64;
 
-/// Words that are no names unless quoted: with them, a forgotten name would be found far behind its place.
+/// Words that must be quoted to be names, so that a missing name is reported where it is missing.
 const RESERVED: [&str; 38] = [
     "ALTER",
     "AND",
@@ -64,25 +63,24 @@ const RESERVED: [&str; 38] = [
     "WITH",
 ];
 
-/// See the module.
+/// A position in the tokens of one statement.
 pub(super) struct Cursor<'a> {
     sql: &'a str,
-    /// Without blanks and comments.
+    /// The tokens, without whitespace and comments.
     tokens: Vec<TokenWithSpan>,
-    /// Where each token starts in `sql`, bytes.
+    /// The byte offset of each token in `sql`.
     offsets: Vec<usize>,
     at: usize,
-    /// Whether `tokens` are those of the head only.
+    /// Whether `tokens` covers only the first [`HEAD_BYTES`] of the statement.
     cut: bool,
 }
 
 impl<'a> Cursor<'a> {
-    /// Stand at the first token of `sql`.
     pub(super) fn new(sql: &'a str) -> Result<Cursor<'a>> {
         if sql.len() > HEAD_BYTES {
             let head = &sql[..sql.floor_char_boundary(HEAD_BYTES)];
             let mut tokens = Vec::new();
-            // The head may end inside a string; the tokens before it are good.
+            // The head may end inside a string; the tokens before that are still valid.
             let _ = Tokenizer::new(&DIALECT, head).tokenize_with_location_into_buf(&mut tokens);
             let cursor = Cursor::over(sql, tokens, true);
             if cursor.is("INSERT") {
@@ -92,7 +90,6 @@ impl<'a> Cursor<'a> {
         Cursor::whole(sql)
     }
 
-    /// Stand at the first token of `sql`, all of which is read.
     fn whole(sql: &'a str) -> Result<Cursor<'a>> {
         if sql.len() > crate::MAX_STATEMENT_BYTES {
             let limit = crate::MAX_STATEMENT_BYTES;
@@ -113,10 +110,10 @@ impl<'a> Cursor<'a> {
         Cursor { sql, tokens, offsets, at: 0, cut }
     }
 
-    /// Read a statement with sqlparser and look at it; the place does not move.
+    /// Parses the statement with sqlparser and passes it to `look`, without moving the cursor.
     ///
-    /// This happens on a thread of its own: sqlparser descends by recursion, and what [`crate::depth`] lets pass needs
-    /// more stack than threads have. The tree is taken apart there as well.
+    /// This runs on its own thread, because sqlparser is recursive and the depth that [`crate::depth`] allows exceeds a
+    /// normal stack. The tree is also dropped on that thread.
     pub(super) fn with_statement(&self, look: fn(&Sql) -> Result<()>) -> Result<()> {
         self.check_cost()?;
         let read = || {
@@ -136,7 +133,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// Refuse what costs the query engine too much to read. The head of a long list of VALUES stands for all of it.
+    /// Refuses statements too expensive for the query engine to parse. Checks only the head of a long VALUES list.
     pub(super) fn check_cost(&self) -> Result<()> {
         if self.cut && !self.is_one_of(&["VALUES", "VALUE"]) {
             return Cursor::whole(self.sql)?.check_cost();
@@ -144,7 +141,7 @@ impl<'a> Cursor<'a> {
         crate::depth::check(&self.tokens)
     }
 
-    /// One of ours for an error of sqlparser, which tells its place at the end of the text.
+    /// Converts a sqlparser error, whose text ends with its position, into a syntax error.
     fn foreign(&self, text: &str) -> Error {
         let text = text.strip_prefix("sql parser error: ").unwrap_or(text);
         let (text, offset) = match text.rsplit_once(" at Line: ") {
@@ -159,22 +156,20 @@ impl<'a> Cursor<'a> {
         syntax_at(self.sql, offset, &lower_first(text))
     }
 
-    /// The token `n` behind the place; EOF beyond the end.
+    /// The token `n` positions ahead; EOF past the end.
     pub(super) fn nth(&self, n: usize) -> &Token {
         self.tokens.get(self.at + n).map_or(&Token::EOF, |token| &token.token)
     }
 
-    /// The token at the place.
     pub(super) fn peek(&self) -> &Token {
         self.nth(0)
     }
 
-    /// All tokens from the place on.
     pub(super) fn tokens(&self) -> &[TokenWithSpan] {
         self.tokens.get(self.at..).unwrap_or_default()
     }
 
-    /// The unquoted word `n` behind the place.
+    /// The token `n` positions ahead, if it is an unquoted word.
     pub(super) fn nth_word(&self, n: usize) -> Option<&str> {
         match self.nth(n) {
             Token::Word(word) if word.quote_style.is_none() => Some(&word.value),
@@ -182,47 +177,41 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The unquoted word at the place.
+    /// The current token, if it is an unquoted word.
     pub(super) fn peek_word(&self) -> Option<&str> {
         self.nth_word(0)
     }
 
-    /// Whether this word stands `n` behind the place.
+    /// Whether the token `n` positions ahead is `word`.
     pub(super) fn is_nth(&self, n: usize, word: &str) -> bool {
         self.nth_word(n).is_some_and(|found| found.eq_ignore_ascii_case(word))
     }
 
-    /// Whether this word stands at the place.
     pub(super) fn is(&self, word: &str) -> bool {
         self.is_nth(0, word)
     }
 
-    /// Whether one of these words stands at the place.
     pub(super) fn is_one_of(&self, words: &[&str]) -> bool {
         words.iter().any(|word| self.is(word))
     }
 
-    /// Whether all is read.
     pub(super) fn at_end(&self) -> bool {
         !self.cut && self.at >= self.tokens.len()
     }
 
-    /// Move over one token, whatever it is.
     pub(super) fn skip(&mut self) {
         self.at += 1;
     }
 
-    /// Move to the end.
     pub(super) fn skip_rest(&mut self) {
         (self.at, self.cut) = (self.tokens.len(), false);
     }
 
-    /// Move over this word, if it is here.
     pub(super) fn eat(&mut self, word: &str) -> bool {
         self.eat_all(&[word])
     }
 
-    /// Move over these words, if all are here.
+    /// Consumes `words` if all of them are next, in order.
     pub(super) fn eat_all(&mut self, words: &[&str]) -> bool {
         let here = words.iter().enumerate().all(|(n, word)| self.is_nth(n, word));
         if here {
@@ -231,36 +220,32 @@ impl<'a> Cursor<'a> {
         here
     }
 
-    /// Move over one of these words, if one is here.
     pub(super) fn eat_one_of(&mut self, words: &[&str]) -> bool {
         words.iter().any(|word| self.eat(word))
     }
 
-    /// Move over this token, if it is here.
     pub(super) fn eat_token(&mut self, token: &Token) -> bool {
         let here = self.peek() == token;
         self.at += usize::from(here);
         here
     }
 
-    /// Move over this word.
     pub(super) fn need(&mut self, word: &str) -> Result<()> {
         if self.eat(word) { Ok(()) } else { Err(self.expected(word)) }
     }
 
-    /// Move over one of these words; which one.
+    /// Consumes and returns one of `words`, or fails.
     pub(super) fn need_one_of<'w>(&mut self, words: &[&'w str]) -> Result<&'w str> {
         let found = words.iter().find(|word| self.is(word)).copied();
         self.at += usize::from(found.is_some());
         found.ok_or_else(|| self.expected(&words.join(" or ")))
     }
 
-    /// Move over this token.
     pub(super) fn need_token(&mut self, token: &Token) -> Result<()> {
         if self.eat_token(token) { Ok(()) } else { Err(self.expected(&format!("'{token}'"))) }
     }
 
-    /// A name: a word, quoted in any way or not reserved.
+    /// Parses a name: a quoted or unreserved word.
     pub(super) fn name(&mut self, what: &str) -> Result<String> {
         let name = match self.peek() {
             Token::Word(word) if word.quote_style.is_some() || !is_reserved(&word.value) => word.value.clone(),
@@ -287,7 +272,6 @@ impl<'a> Cursor<'a> {
         Ok(ObjectName { database: Some(first), name })
     }
 
-    /// A quoted text.
     pub(super) fn string(&mut self, what: &str) -> Result<String> {
         match self.peek() {
             Token::SingleQuotedString(text) | Token::DoubleQuotedString(text) => {
@@ -299,7 +283,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A quoted text, a number (with its sign) or an unquoted word: what may stand for a value.
+    /// Parses a value: a string literal, a signed number or an unquoted word.
     pub(super) fn value(&mut self, what: &str) -> Result<String> {
         let (text, length) = match (self.peek(), self.nth(1)) {
             (Token::SingleQuotedString(text) | Token::DoubleQuotedString(text), _) => (text.clone(), 1),
@@ -315,7 +299,7 @@ impl<'a> Cursor<'a> {
         Ok(text)
     }
 
-    /// A whole number.
+    /// Parses an integer.
     pub(super) fn number<N: std::str::FromStr>(&mut self, what: &str) -> Result<N> {
         let number = match self.peek() {
             Token::Number(digits, false) => digits.parse().ok(),
@@ -372,14 +356,14 @@ impl<'a> Cursor<'a> {
         Ok(properties)
     }
 
-    /// Passes over a comma that stands directly before `)`.
+    /// Skips a comma that directly precedes `)`.
     pub(super) fn eat_trailing_comma(&mut self) {
         if *self.peek() == Token::Comma && *self.nth(1) == Token::RParen {
             self.skip();
         }
     }
 
-    /// The text up to the end, or to where `ends` holds outside all brackets. It is not empty and its brackets are balanced.
+    /// Consumes non-empty, balanced text up to the end, or until `ends` is true outside all brackets.
     pub(super) fn fragment(&mut self, what: &str, ends: impl Fn(&Self) -> bool) -> Result<String> {
         let (start, mut depth) = (self.offset(), 0_usize);
         while !self.at_end() && (depth > 0 || !ends(self)) {
@@ -399,7 +383,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Runs `read`, and goes back to where it began if that gives nothing.
+    /// Runs `read`, and rewinds if it returns `None`.
     pub(super) fn attempt<T>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let start = self.at;
         let found = read(self);
@@ -409,17 +393,14 @@ impl<'a> Cursor<'a> {
         found
     }
 
-    /// `[PROPERTIES (...)]`.
     pub(super) fn optional_properties(&mut self) -> Result<Properties> {
         if self.eat("PROPERTIES") { self.properties() } else { Ok(Properties::new()) }
     }
 
-    /// `[IF NOT EXISTS]`.
     pub(super) fn if_not_exists(&mut self) -> bool {
         self.eat_all(&["IF", "NOT", "EXISTS"])
     }
 
-    /// `[IF EXISTS]`.
     pub(super) fn if_exists(&mut self) -> bool {
         self.eat_all(&["IF", "EXISTS"])
     }
@@ -429,33 +410,31 @@ impl<'a> Cursor<'a> {
         if self.eat_one_of(&["FROM", "IN"]) { self.name(what).map(Some) } else { Ok(None) }
     }
 
-    /// Nothing may be left.
+    /// Fails if any tokens remain.
     pub(super) fn end(&self) -> Result<()> {
         if self.at_end() { Ok(()) } else { Err(self.expected("end of statement")) }
     }
 
-    /// The statement from the place on, as text.
+    /// The remaining text of the statement.
     pub(super) fn rest(&self) -> &'a str {
         &self.sql[self.offset()..]
     }
 
-    /// The statement.
     pub(super) fn text(&self) -> &'a str {
         self.sql
     }
 
-    /// Where the place is in the text, bytes.
+    /// The byte offset of the current token.
     fn offset(&self) -> usize {
         self.offsets.get(self.at).copied().unwrap_or(self.sql.len())
     }
 
-    /// Where a token is in the text, bytes.
     pub(super) fn offset_of(&self, token: &TokenWithSpan) -> usize {
         let at = self.tokens.partition_point(|other| other.span.start < token.span.start);
         self.offsets.get(at).copied().unwrap_or(self.sql.len())
     }
 
-    /// A syntax error at the place.
+    /// A syntax error at the current token.
     pub(super) fn expected(&self, what: &str) -> Error {
         if self.cut && self.at >= self.tokens.len() {
             let limit = HEAD_BYTES;
@@ -478,7 +457,7 @@ fn lower_first(text: &str) -> String {
     chars.next().map_or_else(String::new, |first| first.to_lowercase().chain(chars).collect())
 }
 
-/// The byte at a line and column of `sql`, both counted from 1, columns in characters.
+/// The byte offset of a 1-based line and column in `sql`. Columns count characters.
 fn offset_of(sql: &str, location: Location) -> usize {
     locator(sql)(location)
 }
@@ -506,7 +485,7 @@ fn syntax_at(sql: &str, offset: usize, why: &str) -> Error {
     syntax(format!("You have an error in your SQL syntax near '{near}' at line {line}, column {column}: {why}"))
 }
 
-/// The start of what follows `offset`, with the secrets of the whole statement masked.
+/// An excerpt of the text after `offset`, with any secret masked.
 fn excerpt_at(sql: &str, offset: usize, near: &str) -> String {
     let short = offset + near.chars().take(EXCERPT_CHARS).map(char::len_utf8).sum::<usize>();
     match secrets(sql).into_iter().find(|secret| secret.start < short && offset < secret.end) {
@@ -516,7 +495,7 @@ fn excerpt_at(sql: &str, offset: usize, near: &str) -> String {
     }
 }
 
-/// The start of `text`, short enough to quote. It ends where a secret may begin.
+/// A short excerpt from the start of `text`, cut off where a secret may begin.
 pub(super) fn excerpt(text: &str) -> String {
     let short: String = text.chars().take(EXCERPT_CHARS).collect();
     match short.char_indices().map(|(end, _)| &short[..end]).find(|start| is_secret_key(start)) {

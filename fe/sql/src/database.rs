@@ -7,7 +7,7 @@ use coffer_fe_meta::definition::DatabaseChange;
 use coffer_fe_meta::error::Result;
 use sqlparser::tokenizer::Token;
 
-/// Behind CREATE DATABASE. The character set MySQL's tools like to name is read and without effect: all text is UTF-8.
+/// Parses the rest of CREATE DATABASE. The character set that MySQL tools send is ignored, since all text is UTF-8.
 pub(super) fn create(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.name("a database name")?;
@@ -27,7 +27,7 @@ pub(super) fn create(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }))
 }
 
-/// Behind DROP DATABASE.
+/// Parses the rest of DROP DATABASE.
 pub(super) fn drop(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_exists = cursor.if_exists();
     let name = cursor.name("a database name")?;

@@ -44,7 +44,7 @@ fn conditions(cursor: &mut Cursor<'_>) -> Option<Vec<(Condition, bool)>> {
     cursor.at_end().then_some(conditions)
 }
 
-/// An unquoted word other than TRUE and FALSE is a column.
+/// Parses a literal. An unquoted word other than TRUE and FALSE is a column name, and is refused.
 fn literal(cursor: &mut Cursor<'_>, unquoted: &mut bool) -> Result<String> {
     if cursor.peek_word().is_some() && !cursor.is_one_of(&["TRUE", "FALSE"]) {
         return Err(cursor.expected("a value"));
@@ -53,7 +53,7 @@ fn literal(cursor: &mut Cursor<'_>, unquoted: &mut bool) -> Result<String> {
     cursor.value("a value")
 }
 
-/// Also says whether one of its values has no quotes.
+/// Parses one comparison, and returns whether any of its values is unquoted.
 fn condition(cursor: &mut Cursor<'_>) -> Result<(Condition, bool)> {
     if !matches!(cursor.peek(), Token::Word(_)) || cursor.is_one_of(&["TRUE", "FALSE"]) {
         return Err(cursor.expected("a column name"));

@@ -1,50 +1,51 @@
-//! What a query may cost to read, counted before it is read.
+//! Bounds the cost of parsing a query by scanning its tokens first.
 //!
-//! `a + b + c` and `x UNION y UNION z` become trees as deep as they are long, and trees are taken apart by recursion; so
-//! the operators of a chain and of all chains around it are bounded together. Lists (IN, VALUES, arguments) are no chains.
-//! Nesting is bounded, and closer still
-//! where sqlparser reads what is inside twice when it finds an error there (CASE, CAST and their like, parentheses in
-//! FROM): each such level doubles the time of refusing the statement.
+//! `a + b + c` and `x UNION y UNION z` become trees as deep as they are long, and trees are processed recursively. The
+//! operators of a chain and of all enclosing chains are therefore limited together. Lists (IN, VALUES, arguments) are
+//! not chains.
+//!
+//! Nesting is limited too, and more tightly where sqlparser backtracks and parses the contents twice after an error
+//! (CASE, CAST and similar forms, parentheses in FROM). Each such level doubles the time needed to refuse the
+//! statement.
 
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Word};
 
-/// Operators and parentheses from the top of a statement to its deepest operand.
+/// Maximum operators and parentheses on the path from a statement's root to its deepest operand.
 const MAX_DEPTH: usize = 1_200;
-/// UNION, EXCEPT, INTERSECT and JOIN of one statement.
+/// Maximum UNION, EXCEPT, INTERSECT and JOIN operators per statement.
 const MAX_JOINED: usize = 200;
-/// Parentheses and brackets within each other; sqlparser's own limit.
+/// Maximum nesting of parentheses and brackets. This is sqlparser's own limit.
 const MAX_NESTING: usize = 50;
-/// Parentheses around tables within each other: they take much stack.
+/// Maximum nesting of parenthesized tables, which use a lot of stack.
 const MAX_TABLE_NESTING: usize = 16;
-/// ARRAY<, MAP<, STRUCT< of one statement: sqlparser bounds none of them.
+/// Maximum ARRAY<, MAP< and STRUCT< types per statement. sqlparser does not limit them.
 const MAX_NESTED_TYPES: usize = 32;
-/// Tokens times two to the power of the levels that are read twice: a fraction of a second.
+/// Maximum parsing work, estimated as tokens times 2^(backtracking levels). This much takes a fraction of a second.
 const MAX_WORK: usize = 1 << 22;
-/// Tokens that the parser copies: it clones the left operand of DIV, MOD, `||` and `&&`.
+/// Maximum tokens that the parser may copy. It clones the left operand of DIV, MOD, `||` and `&&`.
 const MAX_COPIED: usize = 1 << 23;
 
 const WORD_OPERATORS: &[&str] = &[
     "AND", "OR", "XOR", "NOT", "LIKE", "RLIKE", "REGEXP", "DIV", "MOD", "IS", "BETWEEN", "COLLATE", "IN", "ILIKE",
     "SIMILAR", "AT", "OVERLAPS", "MEMBER", "NOTNULL", "MATCH", "GLOB",
 ];
-/// Other words that an operand follows.
+/// Keywords, other than operators, that are followed by an operand.
 const BEFORE_OPERAND: &[&str] =
     &["BINARY", "DISTINCT", "ESCAPE", "FROM", "INTERVAL", "PRIOR", "TO", "ZONE", "CONNECT_BY_ROOT"];
-/// Words that wrap what precedes them when a parenthesis follows.
+/// Keywords that, when a parenthesis follows, nest the preceding expression or table one level deeper.
 const WRAPPING: &[&str] = &["PIVOT", "UNPIVOT", "NULLS", "MATCH_RECOGNIZE", "OPERATOR"];
 const JOINING: [&str; 5] = ["UNION", "EXCEPT", "INTERSECT", "MINUS", "JOIN"];
 const CLAUSES: [&str; 9] = ["SELECT", "FROM", "WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "ON", "WHEN"];
 const TYPES_WITH_PARTS: [&str; 4] = ["ARRAY", "MAP", "STRUCT", "NESTED"];
-/// Keywords with a parenthesis behind them that is read once.
+/// Keywords after which a parenthesis is parsed without backtracking.
 const READ_ONCE: [&str; 30] = [
     "ALL", "AND", "ANY", "AS", "AVG", "BY", "COALESCE", "COUNT", "ELSE", "EXISTS", "HAVING", "IF", "IN", "LEFT",
     "LIKE", "MAX", "MIN", "NULLIF", "ON", "OR", "OVER", "REPLACE", "RIGHT", "SELECT", "SETS", "SUM", "THEN", "VALUES",
     "WHEN", "WHERE",
 ];
 
-/// Refuse what would cost too much.
 pub(super) fn check(tokens: &[TokenWithSpan]) -> Result<()> {
     let mut scan = Scan { frames: vec![Frame::default()], ..Scan::default() };
     let mut before = &Token::EOF;
@@ -65,30 +66,29 @@ pub(super) fn check(tokens: &[TokenWithSpan]) -> Result<()> {
     Ok(())
 }
 
-/// What is open at one place: a parenthesis or a CASE; the outermost is the statement.
+/// An open parenthesis or CASE. The outermost frame is the statement itself.
 #[derive(Default)]
 struct Frame {
     case: bool,
     table: bool,
-    /// Levels that are read twice and end with this.
+    /// The number of backtracking levels that end with this frame.
     twice: usize,
     /// Operators since the last comma or clause.
     chain: usize,
-    /// The position of that comma or clause.
+    /// The token position of the last comma or clause.
     start: usize,
-    /// Depth of the deepest frame that was closed since then.
+    /// Depth of the deepest frame closed since the last comma or clause.
     inner: usize,
     /// Depth of the deepest chain so far, with the frames inside it.
     depth: usize,
     /// Set after `STRUCT<a INT, b INT>` or `OPERATOR(+)`, where a comma or keyword need not end the chain.
     unbroken: bool,
-    /// INTERVAL without a number yet; each is read twice as well.
+    /// INTERVAL keywords not yet followed by a number. Each is a backtracking level.
     intervals: usize,
 }
 
 #[derive(Default)]
 struct Scan {
-    /// Tokens read.
     position: usize,
     copied: usize,
     frames: Vec<Frame>,
@@ -135,7 +135,7 @@ impl Scan {
 
     fn word(&mut self, before: &Token, word: &Word) -> Result<()> {
         let is = |words: &[&str]| words.iter().any(|other| other.eq_ignore_ascii_case(&word.value));
-        // Where an operand is due, the parser reads any keyword as a column name, and the chain goes on.
+        // Where an operand is expected, the parser treats any keyword as a column name and the chain continues.
         if is(&CLAUSES) && !expects_operand(before) {
             self.end_chain();
         } else if is(WORD_OPERATORS) {
@@ -170,7 +170,7 @@ impl Scan {
         };
         let twice = match () {
             () if table => 1,
-            // Tried as `position(a IN b)`, as a function, as a name.
+            // The parser tries `position(a IN b)`, then a function call, then a name.
             () if is_one_of(before, &["POSITION"]) => 2,
             () if keyword && !is_one_of(before, &READ_ONCE) => 1,
             () => 0,
@@ -195,7 +195,7 @@ impl Scan {
         self.most_twice = self.most_twice.max(self.twice);
     }
 
-    /// The innermost frame. The outermost one is never taken away.
+    /// The innermost frame. The outermost one is never popped.
     fn top(&mut self) -> &mut Frame {
         let last = self.frames.len() - 1;
         &mut self.frames[last]
@@ -324,7 +324,7 @@ mod tests {
         assert!(error.message().contains("left operands"), "{error}");
     }
 
-    /// Breaks at an expression that is nested in so many others.
+    /// A visitor that breaks at an expression nested in the given number of others.
     struct Deeper(usize);
 
     impl Visitor for Deeper {
@@ -341,7 +341,7 @@ mod tests {
         }
     }
 
-    /// The parser is the reference, so that an operator that a new version of it adds is noticed.
+    /// Uses the parser as the reference, so that operators added by a new sqlparser version are noticed.
     #[test]
     fn every_chain_that_the_parser_nests_is_bounded() {
         let forms = [" ?", " ? a", " ? (1)", " ? limit", " + ? limit", " ? TO limit", " ? OF (a)", " ?(+) limit"];

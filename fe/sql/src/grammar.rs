@@ -1,5 +1,5 @@
-//! sqlparser's MySQL dialect, corrected: operators have MySQL's precedence, `||` is OR, `!` is NOT, EXTRACT takes combined
-//! units, and groups may be ROLLUP, CUBE and GROUPING SETS. Pure.
+//! sqlparser's MySQL dialect with corrections: operators have MySQL's precedence, `||` is OR, `!` is NOT, EXTRACT takes
+//! combined units, and GROUP BY accepts ROLLUP, CUBE and GROUPING SETS. No I/O.
 
 use crate::collections;
 use sqlparser::ast::{BinaryOperator, Expr, Statement, UnaryOperator};
@@ -23,11 +23,11 @@ const SHIFT: u8 = 25;
 const BIT_XOR: u8 = 42;
 const UNARY: u8 = 45;
 
-/// What statements that read are written in.
+/// The SQL dialect for parsing queries.
 #[derive(Debug)]
 pub struct Grammar;
 
-/// Answer as MySQL's dialect does.
+/// Delegates the listed methods to the MySQL dialect.
 macro_rules! as_mysql {
     ($($question:ident),+ $(,)?) => {
         $(fn $question(&self) -> bool {
@@ -37,7 +37,7 @@ macro_rules! as_mysql {
 }
 
 impl Dialect for Grammar {
-    // The parser asks in many places whether this is MySQL.
+    // Identify as MySQL, because the parser checks the dialect's type in many places.
     fn dialect(&self) -> TypeId {
         TypeId::of::<MySqlDialect>()
     }
@@ -123,7 +123,7 @@ impl Dialect for Grammar {
         };
         let same_as = match &parser.peek_token_ref().token {
             Token::ShiftLeft | Token::ShiftRight => return Some(Ok(SHIFT)),
-            // It ends the key of a map literal.
+            // A colon ends the key of a map literal.
             Token::Colon => return Some(Ok(0)),
             Token::Overlap => Precedence::And,
             Token::StringConcat => Precedence::Or,

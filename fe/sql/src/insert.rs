@@ -1,4 +1,4 @@
-//! INSERT: the head is read here, the rows are left to the query engine.
+//! INSERT. The head is parsed here and the rows by the query engine.
 
 use crate::ast::{Insert, OverwriteScope, Rewrite, Statement};
 use crate::cursor::Cursor;

@@ -1,9 +1,9 @@
-//! Statements of such systems that Coffer does not do: told apart from typing errors.
+//! Recognizes statements of Doris, StarRocks and MySQL that Coffer does not support, to distinguish them from typos.
 
 use crate::cursor::Cursor;
 use coffer_fe_meta::error::Error;
 
-/// The first words of each.
+/// The leading words of each unsupported statement.
 const KNOWN: [&str; 71] = [
     "ADMIN",
     "ADMIN REPAIR",
@@ -135,7 +135,7 @@ const SHOW: [&str; 52] = [
 const SHOW_MORE: [&str; 9] =
     ["TRASH", "TYPECAST", "TYPES", "USER", "VIEW", "WHITELIST", "WARM", "WORKLOAD", "SYNC JOB"];
 
-/// What does the same, or why nothing has to.
+/// For some unsupported statements, the alternative or the reason why none is needed.
 const INSTEAD: [(&str, &str); 3] = [
     (
         "ADMIN REPAIR",
@@ -150,7 +150,7 @@ fn not_supported(statement: &str) -> Error {
     Error::not_supported(format!("{statement} is not supported{}", instead.unwrap_or_default()))
 }
 
-/// The error for a statement that begins here: not supported if known, else a syntax error.
+/// The error for the statement at the cursor: "not supported" if it is recognized, else a syntax error.
 pub(super) fn refuse(cursor: &Cursor<'_>) -> Error {
     match known(cursor, &KNOWN) {
         Some(statement) => not_supported(statement),
@@ -158,7 +158,7 @@ pub(super) fn refuse(cursor: &Cursor<'_>) -> Error {
     }
 }
 
-/// As [`refuse`], behind `prefix`.
+/// Like [`refuse`], for the words after `prefix`.
 pub(super) fn refuse_after(prefix: &str, cursor: &Cursor<'_>) -> Error {
     let lists: &[&[&'static str]] = if prefix == "SHOW" { &[&SHOW, &SHOW_MORE] } else { &[&ALTER_SYSTEM] };
     match lists.iter().find_map(|list| known(cursor, list)) {
@@ -167,7 +167,7 @@ pub(super) fn refuse_after(prefix: &str, cursor: &Cursor<'_>) -> Error {
     }
 }
 
-/// The longest of `statements` whose words stand here.
+/// The longest of `statements` that matches at the cursor.
 fn known<'k>(cursor: &Cursor<'_>, statements: &[&'k str]) -> Option<&'k str> {
     let here = |statement: &&&str| statement.split(' ').enumerate().all(|(n, word)| cursor.is_nth(n, word));
     statements.iter().filter(here).max_by_key(|statement| statement.len()).copied()

@@ -1,12 +1,12 @@
-//! SQL text to [`ast::Statement`]: a front parser for the statements operators know, on top of sqlparser's tokenizer,
-//! falling through to sqlparser for queries.
+//! Parses SQL text into an [`ast::Statement`]. Administrative statements have a hand-written parser on top of
+//! sqlparser's tokenizer; queries go to sqlparser.
 //!
-//! One file per family of statements. Each takes a [`cursor::Cursor`] that stands behind the words which chose it and
-//! leaves it behind what it read; what is left over then is a syntax error. Nothing here looks at the catalog: names
-//! are as written, checked for their form only where something is created.
+//! There is one file per family of statements. Each takes a [`cursor::Cursor`] positioned after the keywords that
+//! selected it and consumes its statement; leftover tokens are a syntax error. The parser never reads the catalog.
+//! Names stay as written, and their form is checked only when an object is created.
 //!
-//! Errors are of three sorts: a syntax error (number 1064) that quotes the place, a rule of the grammar that is broken
-//! (the texts operators know), and a statement that is known but not done (`not supported`).
+//! There are three kinds of error: a syntax error (number 1064) that quotes the position, a violated grammar rule (with
+//! the message that operators expect), and a recognized but unsupported statement (`not supported`).
 
 mod account;
 mod admin;
@@ -51,10 +51,10 @@ use coffer_fe_meta::error::{Error, Result, number, syntax};
 use cursor::Cursor;
 use sqlparser::tokenizer::{Token, Tokenizer};
 
-/// Longest statement other than INSERT, bytes: each of its tokens takes a hundred.
+/// Maximum bytes of a statement other than INSERT. Each token takes about 100 bytes of memory.
 const MAX_STATEMENT_BYTES: usize = 1024 * 1024;
 
-/// Read exactly one statement; a `;` behind it is fine.
+/// Parses exactly one statement, with an optional trailing `;`.
 pub fn parse(sql: &str) -> Result<Statement> {
     let sql = coffer_mysql::hints::expand(sql);
     let statement = match coffer_mysql::split::statements(&sql)[..] {
@@ -71,26 +71,26 @@ pub fn parse(sql: &str) -> Result<Statement> {
     Ok(statement)
 }
 
-/// Read the definition of an index as it is written in CREATE TABLE.
+/// Parses an index definition as written in CREATE TABLE.
 pub fn index(definition: &str) -> Result<ast::Index> {
     let mut cursor = Cursor::new(definition)?;
     let index = create_table::index(&mut cursor)?;
     cursor.end().map(|()| index)
 }
 
-/// Read a comma-separated list of column names.
+/// Parses a comma-separated list of column names.
 pub fn column_list(text: &str) -> Result<Vec<String>> {
     let mut cursor = Cursor::new(text)?;
     let names = cursor.list(|cursor| cursor.name("a column name"))?;
     cursor.end().map(|()| names)
 }
 
-/// Whether a statement is a query, by its first word alone: nothing else comes of it than its answer.
+/// Whether a statement is a query without side effects, judging by its first word.
 pub fn reads_only(sql: &str) -> bool {
     starts_with(sql, &["SELECT", "WITH", "VALUES"])
 }
 
-/// Whether a statement is stopped when its client disconnects: it may run for long, and stopping it leaves nothing behind.
+/// Whether to cancel a statement when its client disconnects: it may run long, and cancelling leaves nothing behind.
 pub fn stops_with_client(sql: &str) -> bool {
     let sql = coffer_mysql::hints::expand(sql);
     let is_create_as = starts_with(&sql, &["CREATE"]) && sql.to_ascii_uppercase().contains("SELECT");
@@ -99,7 +99,7 @@ pub fn stops_with_client(sql: &str) -> bool {
         || starts_with(&sql, &["EXPLAIN", "DESC", "DESCRIBE", "INSERT", "UPDATE", "DELETE"])
 }
 
-/// Refuse a query that is too long or too deep to parse safely. For the rows of a long INSERT, which [`parse`] skips.
+/// Refuses a query too long or too deep to parse safely. Used for the rows of a long INSERT, which [`parse`] skips.
 pub fn check_cost(sql: &str) -> Result<()> {
     if coffer_mysql::split::unquoted_len(sql) > MAX_STATEMENT_BYTES {
         return Err(Error::limit(format!(
@@ -132,7 +132,6 @@ fn starts_with(sql: &str, words: &[&str]) -> bool {
     words.iter().any(|other| word.eq_ignore_ascii_case(other))
 }
 
-/// Choose the family by the first word.
 fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if query::is_query(cursor) {
         return query::parse(cursor);
@@ -183,7 +182,7 @@ fn dispatch(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }
 }
 
-/// CREATE, DROP, TRUNCATE, ALTER: the second word chooses.
+/// Dispatches CREATE, DROP, TRUNCATE and ALTER on their second word.
 fn definition(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat_all(&["CREATE", "TABLE"]) {
         create_table::parse(cursor)

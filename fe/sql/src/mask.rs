@@ -1,9 +1,8 @@
-//! Where a statement holds a secret. Whatever shows the text of a statement (the audit log, SHOW PROCESSLIST, errors) shows
-//! it masked.
+//! Finds and masks secrets in a statement. The audit log, SHOW PROCESSLIST and errors show only the masked text.
 //!
-//! This works on any text, also on one that does not parse: a typing error must not show a password. So it errs on the side
-//! of masking: a quoted text behind anything that sounds like a password or a key is taken for one, and behind a quote that
-//! is never closed nothing is trusted.
+//! This works on any text, even if it does not parse, because a typo must not reveal a password. It errs on the side of
+//! masking: a string after anything that looks like a password or key name is masked, and nothing after an unclosed
+//! quote is trusted.
 
 use coffer_mysql::lex::{self, Comments, Kind};
 use coffer_stdx::secret::{MASK, is_secret_key, login_of_url};
@@ -22,8 +21,8 @@ pub fn masked(sql: &str) -> String {
     out
 }
 
-/// At most about `limit` bytes of [`masked`], with dots where it was cut. Of a longer statement comments and blanks go first,
-/// so that they do not hide what it does.
+/// At most about `limit` bytes of [`masked`], with an ellipsis if truncated. A longer statement first loses its
+/// comments and extra whitespace, so that padding cannot hide what it does.
 pub fn masked_head(sql: &str, limit: usize) -> String {
     let sql = if sql.len() > limit { &condensed(sql, limit) } else { sql };
     let head = &sql[..sql.floor_char_boundary(limit)];
@@ -31,7 +30,7 @@ pub fn masked_head(sql: &str, limit: usize) -> String {
     if head.len() == sql.len() { text } else { text + "..." }
 }
 
-/// The statement with one blank for all that means nothing, up to a little more than `limit` bytes.
+/// Collapses whitespace and comments into single spaces, stopping a little after `limit` bytes.
 fn condensed(sql: &str, limit: usize) -> String {
     let (mut out, mut rest, mut in_executed) = (String::new(), sql, false);
     while let Some((kind, length)) = lex::first_token(rest, Comments::EnterExecutable) {
@@ -59,7 +58,7 @@ fn condensed(sql: &str, limit: usize) -> String {
     out
 }
 
-/// The places of secrets, in order, without their quotes.
+/// The byte ranges of the secrets, in order, excluding their quotes.
 pub fn secrets(sql: &str) -> Vec<Range<usize>> {
     if !may_hold_secrets(sql) {
         return Vec::new();
@@ -77,7 +76,7 @@ pub fn secrets(sql: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// Whether a closer look is worth its time: most statements, long ones above all, name nothing of the kind.
+/// A fast pre-check. Most statements, especially long ones, mention no secret.
 fn may_hold_secrets(sql: &str) -> bool {
     let lower = sql.to_ascii_lowercase();
     is_secret_key(&lower) || ["identified", "user", "://"].iter().any(|hint| lower.contains(hint))
@@ -87,17 +86,17 @@ fn may_hold_secrets(sql: &str) -> bool {
 struct Walk<'a> {
     sql: &'a str,
     found: Vec<Range<usize>>,
-    /// The first words.
+    /// The statement's first words.
     head: Vec<String>,
-    /// Something like a password or key was named: the next text is its value.
+    /// Whether a password or key was just named, so that the next string is its value.
     armed: bool,
-    /// The sign or word before says that a value follows.
+    /// Whether the previous token introduces a value.
     before_value: bool,
-    /// The sign or word before says that a name follows.
+    /// Whether the previous token introduces a name.
     before_name: bool,
-    /// Up to here all is masked.
+    /// The end offset of the last masked range.
     covered: usize,
-    /// Behind the first thing that sounds like a password.
+    /// The offset after the first mention of a password or key.
     first_hint: Option<usize>,
 }
 
@@ -122,7 +121,7 @@ impl Walk<'_> {
         }
     }
 
-    /// The old key stays in a script as a comment.
+    /// Masks a comment that mentions a secret, since scripts often keep an old key commented out.
     fn comment(&mut self, token: &Range<usize>, text: &str) {
         let names_secret = is_secret_key(text) || text.to_ascii_uppercase().contains("IDENTIFIED");
         if names_secret || login_of_url(text).is_some() {
@@ -139,7 +138,7 @@ impl Walk<'_> {
                 self.hint(token.end);
             }
         }
-        // A value may sound like a name. Only PASSWORD('pw') and BY PASSWORD 'digest' are none: the secret follows.
+        // A value may itself look like a key name. But in PASSWORD('pw') and BY PASSWORD 'digest', the secret follows.
         let rest = self.sql[token.end..].trim_start();
         let leads = !self.before_value || rest.starts_with(['(', '\'', '"']) || (!self.armed && rest.starts_with('='));
         let names_secret = leads && (is_secret_key(word) || word == "IDENTIFIED");
@@ -173,7 +172,7 @@ impl Walk<'_> {
     }
 
     fn sign(&mut self, token: &Range<usize>, sign: u8) {
-        // A value that begins with a sign and has no quotes.
+        // An unquoted value that begins with punctuation.
         if (self.armed || self.about_user()) && self.before_value && !matches!(sign, b'(' | b'=' | b',' | b')' | b';') {
             return self.bare(token.start);
         }
@@ -184,7 +183,7 @@ impl Walk<'_> {
         }
     }
 
-    /// A value without quotes, to the next blank or comma.
+    /// Masks an unquoted value up to the next whitespace or delimiter.
     fn bare(&mut self, start: usize) {
         let ends = |c: char| c.is_whitespace() || matches!(c, ',' | ')' | ';');
         let length = self.sql[start..].find(ends).unwrap_or(self.sql.len() - start);
@@ -201,7 +200,7 @@ impl Walk<'_> {
         self.first_hint.get_or_insert(at);
     }
 
-    /// Whether every text that is no name is taken for a password.
+    /// Whether this is an account statement, in which every string other than a name counts as a password.
     fn about_user(&self) -> bool {
         match &self.head[..] {
             [first, second] => {
@@ -213,8 +212,7 @@ impl Walk<'_> {
     }
 }
 
-/// What must not be shown of a text that is no secret as a whole: a login in it, and the value where a name and its value stand
-/// in one pair of quotes.
+/// The part to mask in a string that is not wholly secret: a URL's credentials, or the value in `key=value`.
 fn part_of(text: &str, names_secret: bool) -> Option<Range<usize>> {
     let (login, value) = (login_of_url(text), text.find('=').filter(|_| names_secret).map(|at| at + 1));
     match (login, value) {

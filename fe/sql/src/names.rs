@@ -1,27 +1,28 @@
-//! The form of names and labels. Checked where a thing gets its name, so that a name in use is always well-formed.
+//! Validation of names and labels. They are checked when assigned, so every name in use is well-formed.
 //!
-//! The patterns are those that Doris quotes in its errors. Where they allow ASCII letters, those of any script are allowed.
+//! The patterns are those that Doris quotes in its errors. Where they allow ASCII letters, letters of any script are
+//! allowed.
 
 use coffer_fe_meta::error::{Error, Result, number};
 use coffer_table::name::is_name_char;
 
-/// What a label may look like.
+/// The pattern for labels.
 pub const LABEL_PATTERN: &str = "^[-_A-Za-z0-9:]{1,128}$";
-/// What the name of a database, partition, repository or broker may look like.
+/// The pattern for database, partition, repository and broker names.
 pub const COMMON_PATTERN: &str = "^[a-zA-Z][a-zA-Z0-9-_]{0,63}$";
-/// What a table's name may look like.
+/// The pattern for table names.
 pub const TABLE_PATTERN: &str = "^[a-zA-Z][a-zA-Z0-9-_]*$";
-/// Longest table name.
+/// Maximum characters of a table name.
 pub const MAX_TABLE_NAME: usize = 64;
-/// What a column's name may look like.
+/// The pattern for column names.
 pub const COLUMN_PATTERN: &str = "^[_a-zA-Z@0-9][.a-zA-Z0-9_+-/?@#$%^&*\"\\s,:]{0,255}$";
 /// The variable that turns on non-ASCII names in Doris.
 pub const UNICODE_NAMES: &str = "enable_unicode_name_support";
-/// Follows a pattern in an error.
+/// The note that follows a pattern in error messages.
 pub const ANY_SCRIPT: &str = "(non-ASCII letters are allowed too)";
 const RESERVED_PARTITION_PREFIX: &str = "placeholder_";
 
-/// A snapshot's or load's label.
+/// Validates a snapshot or load label.
 pub fn check_label(label: &str) -> Result<()> {
     let good = |c: char| is_name_char(c) || c == ':';
     if (1..=128).contains(&label.chars().count()) && label.chars().all(good) {
@@ -30,7 +31,7 @@ pub fn check_label(label: &str) -> Result<()> {
     Err(Error::invalid(format!("Label format error. regex: {LABEL_PATTERN}, label: {label} {ANY_SCRIPT}")))
 }
 
-/// A database's name.
+/// Validates a database name.
 pub fn check_database(name: &str) -> Result<()> {
     if is_common(name) {
         return Ok(());
@@ -41,7 +42,7 @@ pub fn check_database(name: &str) -> Result<()> {
     .numbered(number::BAD_DATABASE_NAME))
 }
 
-/// A table's name.
+/// Validates a table name.
 pub fn check_table(name: &str) -> Result<()> {
     if is_word(name) && name.chars().count() <= MAX_TABLE_NAME {
         return Ok(());
@@ -53,7 +54,7 @@ pub fn check_table(name: &str) -> Result<()> {
     .numbered(number::BAD_TABLE_NAME))
 }
 
-/// A partition's name.
+/// Validates a partition name.
 pub fn check_partition(name: &str) -> Result<()> {
     if name.get(..RESERVED_PARTITION_PREFIX.len()).is_some_and(|p| p.eq_ignore_ascii_case(RESERVED_PARTITION_PREFIX)) {
         return Err(Error::invalid(format!(
@@ -63,7 +64,7 @@ pub fn check_partition(name: &str) -> Result<()> {
     check_common("partition", name)
 }
 
-/// A repository's, broker's or other thing's name.
+/// Validates the name of a repository, broker or other object.
 pub fn check_common(what: &str, name: &str) -> Result<()> {
     if is_common(name) {
         return Ok(());
@@ -71,7 +72,7 @@ pub fn check_common(what: &str, name: &str) -> Result<()> {
     Err(Error::invalid(format!("Incorrect {what} name '{name}'. The name must match '{COMMON_PATTERN}' {ANY_SCRIPT}")))
 }
 
-/// A column's name.
+/// Validates a column name.
 pub fn check_column(name: &str) -> Result<()> {
     let first = |c: char| c.is_alphanumeric() || matches!(c, '_' | '@');
     let other =
@@ -95,7 +96,7 @@ fn is_common(name: &str) -> bool {
 
 const RESERVED_DATABASES: [&str; 3] = ["information_schema", "mysql", "__internal_schema"];
 
-/// CREATE DATABASE of a name that the system has taken.
+/// Rejects a database name that is reserved for the system.
 pub fn check_not_reserved(name: &str) -> Result<()> {
     if RESERVED_DATABASES.iter().any(|reserved| reserved.eq_ignore_ascii_case(name)) {
         return Err(coffer_fe_meta::error::database_exists(name));

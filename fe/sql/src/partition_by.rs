@@ -6,7 +6,8 @@ use crate::names;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// Behind `[AUTO] PARTITION BY`. Also returns the rule by which loads create partitions: `list`, a unit, or a count and a unit.
+/// Parses the rest of `[AUTO] PARTITION BY`. Also returns the rule by which loads create partitions: `list`, a unit, or
+/// a count and a unit.
 pub(super) fn parse(cursor: &mut Cursor<'_>, auto: bool) -> Result<(PartitionBy, Option<String>)> {
     let has_keyword = cursor.is_one_of(&["RANGE", "LIST"]);
     let range = has_keyword && cursor.need_one_of(&["RANGE", "LIST"])? == "RANGE";
@@ -102,7 +103,7 @@ fn partition(cursor: &mut Cursor<'_>) -> Result<PartitionDef> {
     partition_after_word(cursor)
 }
 
-/// Behind PARTITION: `[IF NOT EXISTS] name VALUES {LESS THAN bounds | [bounds, bounds) | IN (keys)} [(properties)]`, or
+/// After PARTITION: `[IF NOT EXISTS] name VALUES {LESS THAN bounds | [bounds, bounds) | IN (keys)} [(properties)]`, or
 /// `FROM (value) TO (value) INTERVAL n [unit]`.
 pub(super) fn partition_after_word(cursor: &mut Cursor<'_>) -> Result<PartitionDef> {
     if cursor.eat("FROM") {
@@ -151,7 +152,7 @@ fn step_unit(cursor: &mut Cursor<'_>) -> Option<StepUnit> {
     units.into_iter().find(|(word, _)| cursor.eat(word)).map(|(_, unit)| unit)
 }
 
-/// Behind FROM.
+/// After FROM: `(value) TO (value) INTERVAL n [unit] [(properties)]`.
 fn steps(cursor: &mut Cursor<'_>) -> Result<PartitionDef> {
     let from = single_value(cursor)?;
     cursor.need("TO")?;
@@ -162,7 +163,7 @@ fn steps(cursor: &mut Cursor<'_>) -> Result<PartitionDef> {
     Ok(PartitionDef { name: String::new(), values: PartitionValues::Steps { from, to, every, unit }, properties })
 }
 
-/// StarRocks' form, behind START: `(value) END (value) EVERY ([INTERVAL] n [unit])`.
+/// StarRocks' form, after START: `(value) END (value) EVERY ([INTERVAL] n [unit])`.
 fn every(cursor: &mut Cursor<'_>) -> Result<PartitionDef> {
     let from = single_value(cursor)?;
     cursor.need("END")?;
@@ -176,7 +177,7 @@ fn every(cursor: &mut Cursor<'_>) -> Result<PartitionDef> {
     Ok(PartitionDef { name: "p".to_owned(), values, properties: Properties::new() })
 }
 
-/// A value, or as many in parentheses as there are columns.
+/// Parses a LIST key: one value, or a parenthesized value per column.
 fn list_key(cursor: &mut Cursor<'_>) -> Result<Vec<BoundText>> {
     let value = |cursor: &mut Cursor<'_>| {
         if cursor.eat("NULL") { Ok(BoundText::Null) } else { cursor.value("a value").map(BoundText::Value) }

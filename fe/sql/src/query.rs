@@ -1,4 +1,4 @@
-//! SELECT and its kin, EXPLAIN, DESC: checked with sqlparser, handed on as text.
+//! Queries, EXPLAIN and DESC. They are validated with sqlparser and passed on as text.
 
 use crate::ast::{Statement, TableStatement};
 use crate::cursor::Cursor;
@@ -6,12 +6,11 @@ use coffer_fe_meta::error::{Error, Result};
 use sqlparser::ast::{SetExpr, Statement as Sql};
 use sqlparser::tokenizer::Token;
 
-/// Whether a query starts here.
 pub(super) fn is_query(cursor: &Cursor<'_>) -> bool {
     cursor.is_one_of(&["SELECT", "WITH", "VALUES"]) || *cursor.peek() == Token::LParen
 }
 
-/// A query.
+/// Validates a query and returns it as text.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.with_statement(check)?;
     let text = without_dual(cursor);
@@ -39,7 +38,7 @@ pub(super) fn explain(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Query(format!("EXPLAIN{}", &text[first..])))
 }
 
-/// Only what reads may run as a query.
+/// Refuses anything but a read-only query or its EXPLAIN.
 fn check(statement: &Sql) -> Result<()> {
     match statement {
         Sql::Query(query) => check_body(&query.body),
@@ -66,7 +65,7 @@ fn check_body(body: &SetExpr) -> Result<()> {
     }
 }
 
-/// The text with blanks for `FROM DUAL`, the table that old clients name where there is none.
+/// The statement with `FROM DUAL`, the dummy table of old clients, replaced by spaces.
 fn without_dual(cursor: &Cursor<'_>) -> String {
     let mut text = cursor.text().to_owned();
     let tokens = cursor.tokens();

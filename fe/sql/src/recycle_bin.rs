@@ -38,7 +38,7 @@ pub(super) fn recover(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::RecycleBin(RecycleBinStatement::Recover(Recover { kind, name, database, id, as_name, table })))
 }
 
-/// Behind DROP CATALOG RECYCLE BIN.
+/// Parses the rest of DROP CATALOG RECYCLE BIN.
 pub(super) fn erase(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.need("WHERE")?;
     let place = cursor.expected("'DbId', 'TableId' or 'PartitionId'");

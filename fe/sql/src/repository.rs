@@ -1,11 +1,11 @@
-//! Repositories: where backups lie.
+//! CREATE, ALTER and DROP REPOSITORY.
 
 use crate::ast::{CreateRepository, Properties, RepositoryAccess, RepositoryStatement, Statement};
 use crate::cursor::Cursor;
 use crate::names;
 use coffer_fe_meta::error::{Error, Result};
 
-/// Behind CREATE [READ ONLY] REPOSITORY: `[IF NOT EXISTS] name WITH ... ON LOCATION "..." [PROPERTIES (...)]`.
+/// After CREATE [READ ONLY] REPOSITORY: `[IF NOT EXISTS] name WITH ... ON LOCATION "..." [PROPERTIES (...)]`.
 pub(super) fn create(cursor: &mut Cursor<'_>, read_only: bool) -> Result<Statement> {
     let if_not_exists = cursor.if_not_exists();
     let name = cursor.name("a repository name")?;
@@ -37,7 +37,7 @@ pub(super) fn create(cursor: &mut Cursor<'_>, read_only: bool) -> Result<Stateme
     })))
 }
 
-/// Turn `/path` into `hdfs:///path` when the statement is about HDFS. Elsewhere it is a local directory.
+/// Turns `/path` into `hdfs:///path` if the access type or properties indicate HDFS. Otherwise the path is local.
 pub(super) fn qualified(location: String, access: Option<&RepositoryAccess>, properties: &Properties) -> String {
     let is_hdfs = match access {
         Some(RepositoryAccess::Hdfs) => true,
@@ -58,7 +58,7 @@ fn direct_access(location: &str) -> RepositoryAccess {
     }
 }
 
-/// Behind ALTER REPOSITORY: `name [SET] PROPERTIES (...)`.
+/// After ALTER REPOSITORY: `name [SET] PROPERTIES (...)`.
 pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let name = cursor.name("a repository name")?;
     cursor.eat("SET");
@@ -70,7 +70,7 @@ pub(super) fn alter(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Repository(RepositoryStatement::AlterRepository { name, properties }))
 }
 
-/// Behind DROP REPOSITORY: `[IF EXISTS] name`.
+/// After DROP REPOSITORY: `[IF EXISTS] name`.
 pub(super) fn drop(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_exists = cursor.if_exists();
     Ok(Statement::Repository(RepositoryStatement::DropRepository {

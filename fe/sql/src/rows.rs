@@ -70,12 +70,12 @@ pub(super) fn optional_like(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
     if cursor.eat("LIKE") { cursor.string("a quoted pattern").and_then(short).map(Some) } else { Ok(None) }
 }
 
-/// It is compared with every name there is.
+/// Limits a pattern's length, because it is matched against every name.
 pub(super) fn short(pattern: String) -> Result<String> {
     if pattern.len() > limits::MAX_PATTERN_BYTES { Err(pattern_too_long()) } else { Ok(pattern) }
 }
 
-/// A pattern that matches nothing but `text`.
+/// A LIKE pattern that matches only `text`.
 pub(super) fn exactly(text: &str) -> String {
     text.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_")
 }

@@ -1,4 +1,4 @@
-//! What concerns the session alone: USE, SET, transactions, locks, KILL.
+//! Session statements: USE, SET, transactions, locks and KILL.
 
 use crate::ast::{SessionStatement, Statement, TableLock};
 use crate::cursor::Cursor;
@@ -6,7 +6,6 @@ use crate::names::UNICODE_NAMES;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// By the first word.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat("USE") {
         return use_database(cursor);
@@ -35,8 +34,8 @@ fn use_database(cursor: &mut Cursor<'_>) -> Result<Statement> {
     }
 }
 
-/// BEGIN, START TRANSACTION, COMMIT, ROLLBACK, savepoints, with all that MySQL lets follow; SYNC, which has nothing to do here: reads
-/// see what was acknowledged before them.
+/// Parses BEGIN, START TRANSACTION, COMMIT, ROLLBACK and savepoints with all their MySQL options. Also SYNC, a no-op
+/// because reads already see every acknowledged write.
 fn transaction(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat_all(&["BEGIN", "WITH", "LABEL"]) {
         return Err(Error::not_supported("BEGIN WITH LABEL is not supported: every statement commits by itself"));
@@ -63,7 +62,7 @@ fn transaction(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Err(cursor.expected("TRANSACTION"))
 }
 
-/// LOCK TABLES and UNLOCK TABLES, as dump programs and their dumps send them.
+/// LOCK TABLES and UNLOCK TABLES, which dump tools send and dump files contain.
 fn locks(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let unlock = cursor.need_one_of(&["LOCK", "UNLOCK"])? == "UNLOCK";
     cursor.need_one_of(&["TABLES", "TABLE"])?;
@@ -89,7 +88,7 @@ fn lock(cursor: &mut Cursor<'_>) -> Result<TableLock> {
     Ok(TableLock { table, write: true })
 }
 
-/// `SET assignment [, ...]`. Names are in lower case and without what says the scope.
+/// `SET assignment [, ...]`. Names are lowercased and stripped of their scope.
 fn set(cursor: &mut Cursor<'_>) -> Result<Statement> {
     if cursor.eat("PASSWORD") {
         return crate::account::set_password(cursor);
@@ -105,7 +104,7 @@ fn set(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.list(assignment).map(SessionStatement::Set).map(Statement::Session)
 }
 
-/// `SET [SESSION] TRANSACTION ...`: kept as text; every statement is a transaction of its own whatever is set.
+/// `SET [SESSION] TRANSACTION ...`. Stored as text without effect, because every statement autocommits.
 fn set_transaction(cursor: &mut Cursor<'_>) -> Result<Statement> {
     while !cursor.eat("TRANSACTION") {
         cursor.skip();
@@ -132,7 +131,7 @@ fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
     let global = cursor.eat_one_of(&["GLOBAL", "PERSIST"]);
     let written = variable(cursor)?;
     let name = written.trim_start_matches("@@global.").to_owned();
-    // Non-ASCII names are always on, so the scope of that switch makes no difference.
+    // Non-ASCII names are always enabled, so the scope of that variable is irrelevant.
     if (global || name != written) && name != UNICODE_NAMES {
         return Err(Error::not_supported(format!(
             "SET GLOBAL is not supported: set '{name}' in the session, or in the configuration of the frontends"

@@ -132,7 +132,7 @@ fn cluster(cursor: &mut Cursor<'_>) -> Result<Option<ClusterStatement>> {
     }))
 }
 
-/// The virtual directory of the classic system. Some paths mirror other statements.
+/// Parses the path of SHOW PROC, the virtual directory of Doris and StarRocks. Some paths map to other statements.
 fn proc_path(cursor: &mut Cursor<'_>) -> Result<ClusterStatement> {
     let path = cursor.string("a quoted path")?;
     Ok(match path.trim_matches('/').to_ascii_lowercase().as_str() {
@@ -188,7 +188,7 @@ fn table(cursor: &mut Cursor<'_>) -> Result<Option<TableStatement>> {
         cursor.need("FROM")?;
         TableStatement::ShowPartitions { table: cursor.object_name("a table name")?, filter: filter(cursor)? }
     } else if cursor.eat_all(&["TEMPORARY", "PARTITIONS"]) {
-        // No table has any.
+        // There are no temporary partitions, so the result is empty.
         cursor.need("FROM")?;
         let (table, filter) = (cursor.object_name("a table name")?, filter(cursor)?);
         TableStatement::ShowPartitions { table, filter: RowFilter { limit: Some(0), ..filter } }
@@ -274,7 +274,7 @@ fn view(cursor: &mut Cursor<'_>) -> Result<Option<ViewStatement>> {
     }))
 }
 
-/// Connections, variables, and what drivers ask.
+/// SHOW statements about connections and variables, and those that drivers send.
 fn session(cursor: &mut Cursor<'_>) -> Result<Option<SessionStatement>> {
     let scoped = cursor.is_nth(1, "VARIABLES") || cursor.is_nth(1, "STATUS");
     if scoped && cursor.is_one_of(&["GLOBAL", "SESSION", "LOCAL"]) {
@@ -308,7 +308,7 @@ fn session(cursor: &mut Cursor<'_>) -> Result<Option<SessionStatement>> {
     }))
 }
 
-/// The few rows of these are shown whole, whatever is asked of them.
+/// Skips a LIKE or WHERE clause. These statements have few rows and always return all of them.
 fn without_filter(cursor: &mut Cursor<'_>, show: SessionStatement) -> SessionStatement {
     if cursor.is_one_of(&["LIKE", "WHERE"]) {
         cursor.skip_rest();
@@ -316,7 +316,7 @@ fn without_filter(cursor: &mut Cursor<'_>, show: SessionStatement) -> SessionSta
     show
 }
 
-/// `[LIKE 'x' | WHERE column {= | LIKE} 'x']`, the column being one of these.
+/// `[LIKE 'x' | WHERE column {= | LIKE} 'x']`, where the column is one of `columns`.
 fn like_or_where(cursor: &mut Cursor<'_>, columns: &[&str]) -> Result<Option<String>> {
     if !cursor.eat("WHERE") {
         return optional_like(cursor);
@@ -336,7 +336,7 @@ fn starts_with_ignoring_case(text: &str, start: &str) -> bool {
     text.get(..start.len()).is_some_and(|head| head.eq_ignore_ascii_case(start))
 }
 
-/// As above for Variable_name. Drivers ask for several names joined by OR, or with IN: they get all.
+/// Like [`like_or_where`], for Variable_name. Drivers that ask for several names with OR or IN get all variables.
 fn variable_pattern(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
     if !cursor.eat("WHERE") {
         return optional_like(cursor);

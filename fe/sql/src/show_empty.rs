@@ -1,4 +1,4 @@
-//! SHOW of things there are none of here: tools ask for them and take an empty set for an answer.
+//! SHOW statements for objects that Coffer does not have. Client tools send them and accept an empty result.
 
 use crate::ast::SessionStatement;
 use crate::cursor::Cursor;
@@ -77,7 +77,7 @@ const OPEN_TABLES: [&str; 4] = ["Database", "Table", "In_use", "Name_locked"];
 const PLUGINS: [&str; 5] = ["Name", "Status", "Type", "Library", "License"];
 const PROFILES: [&str; 3] = ["Query_ID", "Duration", "Query"];
 
-/// By the words that name the thing; what follows is not looked at.
+/// Matches the leading keywords and ignores the rest of the statement.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<Option<SessionStatement>> {
     let kinds: [(&[&str], &[&str]); 11] = [
         (&["BUILD", "INDEX"], &BUILDS),

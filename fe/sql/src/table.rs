@@ -5,7 +5,7 @@ use crate::cursor::Cursor;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// Behind DROP TABLE.
+/// Parses the rest of DROP TABLE.
 pub(super) fn drop_table(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_exists = cursor.if_exists();
     let table = cursor.object_name("a table name")?;
@@ -15,17 +15,17 @@ pub(super) fn drop_table(cursor: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Table(TableStatement::DropTable { table, if_exists, force: cursor.eat("FORCE") }))
 }
 
-/// Behind TRUNCATE.
+/// Parses the rest of TRUNCATE.
 pub(super) fn truncate(cursor: &mut Cursor<'_>) -> Result<Statement> {
     cursor.eat("TABLE");
     let table = cursor.object_name("a table name")?;
     let partitions = optional_partitions(cursor)?;
-    // What is removed is gone either way.
+    // FORCE has no effect, because truncated data never goes to the recycle bin.
     cursor.eat("FORCE");
     Ok(Statement::Table(TableStatement::TruncateTable { table, partitions }))
 }
 
-/// `[PARTITION[S] (name [, ...])]`; none are all.
+/// `[PARTITION[S] (name [, ...])]`. An empty result means all partitions.
 pub(super) fn optional_partitions(cursor: &mut Cursor<'_>) -> Result<Vec<String>> {
     if !cursor.eat_one_of(&["PARTITION", "PARTITIONS"]) {
         return Ok(Vec::new());

@@ -8,13 +8,11 @@ use coffer_table::types::MAX_STRING_BYTES;
 use sqlparser::tokenizer::Token;
 
 const MAX_CHAR: u32 = 255;
-/// VARCHAR without a length.
 const DEFAULT_VARCHAR: u32 = 65_533;
 const MAX_PRECISION: u8 = 38;
-/// Of the 256-bit decimals of Doris and StarRocks.
+/// Maximum precision of the 256-bit decimals of Doris and StarRocks.
 const MAX_WIDE_PRECISION: u8 = 76;
 const MAX_TIME_SCALE: u8 = 6;
-/// DECIMAL without digits.
 const DEFAULT_DECIMAL: (u8, u8) = (38, 9);
 
 /// Types of Doris, StarRocks and MySQL that Coffer does not have.
@@ -44,14 +42,13 @@ const UNSUPPORTED: [&str; 23] = [
     "UNSIGNED",
 ];
 
-/// Read a type.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Result<ColumnType> {
     let mut nesting = Nesting::default();
     let kind = nesting.kind(cursor)?;
     if nesting.closed_ahead { Err(cursor.expected("a type without the extra '>'")) } else { Ok(kind) }
 }
 
-/// The angle brackets that are open.
+/// Tracks the open angle brackets of a nested type.
 #[derive(Default)]
 struct Nesting {
     depth: usize,
@@ -156,7 +153,7 @@ fn scalar(cursor: &mut Cursor<'_>) -> Result<ColumnType> {
             kind,
             ColumnType::TinyInt | ColumnType::SmallInt | ColumnType::Int | ColumnType::BigInt | ColumnType::LargeInt
         ) {
-            // The width of display: read as MySQL does, and without a meaning there as here.
+            // The display width is accepted as in MySQL, and ignored.
             optional_arguments::<u32>(cursor, 1)?;
         }
         return Ok(kind);

@@ -49,7 +49,7 @@ pub(super) fn alias(cursor: &mut Cursor<'_>) -> Result<Option<String>> {
     Ok(cursor.name("an alias").ok())
 }
 
-/// `[word tables]`.
+/// Parses `[word tables]`, where `word` is FROM or USING, and returns the text of the tables.
 pub(super) fn joined(cursor: &mut Cursor<'_>, word: &str) -> Result<Option<String>> {
     cursor.eat(word).then(|| cursor.fragment("a table", |cursor| cursor.is_one_of(&CLAUSES))).transpose()
 }

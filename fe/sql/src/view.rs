@@ -6,7 +6,7 @@ use crate::names;
 use coffer_fe_meta::error::{Error, Result};
 use sqlparser::tokenizer::Token;
 
-/// Behind CREATE [OR REPLACE] VIEW or ALTER VIEW.
+/// Parses the rest of CREATE [OR REPLACE] VIEW or ALTER VIEW.
 pub(super) fn create(cursor: &mut Cursor<'_>, alter: bool, or_replace: bool) -> Result<Statement> {
     let if_not_exists = cursor.if_not_exists();
     let view = cursor.object_name("a view name")?;
@@ -48,7 +48,7 @@ pub(super) fn create(cursor: &mut Cursor<'_>, alter: bool, or_replace: bool) -> 
     })))
 }
 
-/// Behind DROP VIEW.
+/// Parses the rest of DROP VIEW.
 pub(super) fn drop(cursor: &mut Cursor<'_>) -> Result<Statement> {
     let if_exists = cursor.if_exists();
     Ok(Statement::View(ViewStatement::DropView { view: cursor.object_name("a view name")?, if_exists }))

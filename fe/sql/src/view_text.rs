@@ -1,4 +1,4 @@
-//! The stored text of a view: printing it, finding the tables that it reads, and moving it to another database. Pure.
+//! The stored text of a view: printing it, finding the tables that it reads, and moving it to another database. No I/O.
 
 use crate::grammar::{Grammar, MAX_QUERY_NESTING};
 use coffer_fe_meta::definition::{NewText, NewTexts};
@@ -39,7 +39,7 @@ pub fn with_escapes(mut statement: sql::Statement) -> String {
     statement.to_string()
 }
 
-/// The parser prints no blank between a table and its PARTITION.
+/// Quotes a table name before PARTITION, because sqlparser prints no space between the two.
 struct QuoteBeforePartition;
 
 impl VisitorMut for QuoteBeforePartition {
@@ -55,8 +55,8 @@ impl VisitorMut for QuoteBeforePartition {
     }
 }
 
-/// Texts as they must be written. The parser takes their escapes away and does not print them again; placeholders it prints as
-/// they are.
+/// Re-escapes string literals. sqlparser removes escapes and does not print them again, but it prints placeholders
+/// verbatim.
 struct Escapes;
 
 impl VisitorMut for Escapes {
@@ -83,8 +83,8 @@ pub fn qualifiers(select: &mut sql::Select) -> impl Iterator<Item = &mut sql::Ob
     })
 }
 
-/// The query of a view with `to` wherever it says the database `from`: for a view that is restored elsewhere. Only names
-/// of the statement change, never text in it.
+/// Rewrites a view's query to refer to database `to` instead of `from`, for a view that is restored elsewhere. Only
+/// identifiers change, never string literals.
 pub fn in_database(query: &str, from: &str, to: &str) -> Result<String> {
     if from == to { Ok(query.to_owned()) } else { moved(query, from, to) }
 }
@@ -95,8 +95,7 @@ fn moved(query: &str, from: &str, to: &str) -> Result<String> {
     print(&mut parsed)
 }
 
-/// Whether the queries of two views of a database are the same. One that went through a database of another name has
-/// quotes around this name that it had not before.
+/// Whether two view queries of a database are equal, ignoring the quotes that a rename adds around the database name.
 pub fn is_same(one: &str, other: &str, database: &str) -> bool {
     let quoted = |query| moved(query, database, database).ok();
     one == other || quoted(one).is_some_and(|one| quoted(other) == Some(one))
@@ -136,13 +135,13 @@ impl VisitorMut for Move {
     }
 }
 
-/// The queries of views that name the database `from`, as they are once it is called `to`. Only views of the databases
-/// that `among` wants are looked at.
+/// The rewritten queries of the views that refer to database `from`, for its rename to `to`. Considers only views in
+/// the databases that `among` accepts.
 pub fn new_texts(state: &State, (from, to): (&str, &str), among: impl Fn(DbId) -> bool) -> NewTexts {
     let newest = state.views().map(|(_, view)| view.id.0).max().unwrap_or(0);
     let named = state.views().filter(|(db, view)| view.query.contains(from) && among(*db));
     let texts = named.filter_map(|(_, view)| {
-        // What cannot be read cannot be planned either, and stays.
+        // A query that does not parse cannot be planned either; leave it unchanged.
         let after = in_database(&view.query, from, to).ok().filter(|after| *after != view.query)?;
         Some(NewText { view: view.id, before: view.query.clone(), after })
     });
@@ -154,7 +153,7 @@ pub fn reads(query: &str, database: &str, table: &str) -> bool {
     named(query).iter().any(|(of, name)| of == database && name == table)
 }
 
-/// The databases and names of the tables and views that a view's query names, each once; of what cannot be read none.
+/// The distinct (database, name) pairs of the tables and views in a view's query. Empty if the query does not parse.
 pub fn named(query: &str) -> BTreeSet<(String, String)> {
     struct Find(BTreeSet<(String, String)>);
     impl VisitorMut for Find {

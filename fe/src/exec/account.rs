@@ -1,6 +1,6 @@
-//! CREATE, ALTER and DROP of users and roles, GRANT and REVOKE, SHOW GRANTS and ROLES.
+//! CREATE, ALTER and DROP of users and roles, GRANT and REVOKE, SHOW GRANTS and SHOW ROLES.
 //!
-//! Each statement is one entry of the log; passwords are made into digests before they get there.
+//! Each change is one log entry. Passwords are hashed before they are proposed.
 
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
@@ -28,11 +28,10 @@ const ROLES_COLUMNS: [&str; 8] =
     ["Name", "Comment", "Users", "GlobalPrivs", "CatalogPrivs", "DatabasePrivs", "TablePrivs", "ResourcePrivs"];
 const BUILT_IN: [&str; 2] = ["admin", "operator"];
 
-/// Any of them.
 pub(super) async fn run(context: &Context, session: &Session, statement: AccountStatement) -> Result<Answer> {
     let current = session.database.as_deref();
     let mut warning = None;
-    // The kind of a refusal that IF [NOT] EXISTS turns into a warning.
+    // `excused` is the error kind that IF [NOT] EXISTS turns into a warning.
     let (change, excused) = match statement {
         AccountStatement::ShowGrants(of) => return show_grants(context, session, &of).map(Answer::Rows),
         AccountStatement::ShowRoles => return Ok(Answer::Rows(context.meta.view(show_roles))),
@@ -87,7 +86,6 @@ fn user_of(grantee: coffer_fe_meta::account::Grantee) -> Result<AccountName> {
     }
 }
 
-/// The account of the session.
 fn own(context: &Context, session: &Session) -> Result<AccountName> {
     context.meta.view(|state| own_key(state, session).map(|key| AccountName::from_key(&key)))
 }
@@ -98,7 +96,6 @@ fn own_key(state: &State, session: &Session) -> Result<String> {
     Ok(state.account(&who).map(|(key, _)| key.to_owned()).unwrap_or_default())
 }
 
-/// SHOW GRANTS.
 fn show_grants(context: &Context, session: &Session, of: &GrantsOf) -> Result<RowSet> {
     context.meta.view(|state| {
         let mut set = RowSet::new(GRANTS_COLUMNS);
@@ -132,7 +129,6 @@ fn grants_row(state: &State, key: &str, user: &User) -> Vec<String> {
     cells
 }
 
-/// SHOW ROLES.
 fn show_roles(state: &State) -> RowSet {
     let mut set = RowSet::new(ROLES_COLUMNS);
     let built_in = BUILT_IN.iter().filter_map(|name| Some((*name, built_in_role(name)?)));

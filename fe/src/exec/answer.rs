@@ -1,26 +1,26 @@
-//! What a statement answers.
+//! The result of a statement.
 
 use coffer_fe_query::QueryStream;
 
-/// The answer to one statement.
+/// The result of one statement.
 #[derive(Debug)]
 pub enum Answer {
-    /// Done, without rows.
+    /// Success without a result set.
     Done(Done),
-    /// A few rows of text, as of SHOW.
+    /// A small result set of text, such as that of SHOW.
     Rows(RowSet),
-    /// Rows of a query as they come.
+    /// The streamed rows of a query.
     Stream(QueryStream),
 }
 
-/// The end of a statement without rows.
+/// The result of a statement that returns no rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Done {
     /// Rows written or removed.
     pub affected: u64,
     /// For SHOW WARNINGS.
     pub warnings: Vec<String>,
-    /// A line for people, shown below `Query OK`.
+    /// The human-readable line shown below `Query OK`.
     pub info: String,
 }
 
@@ -30,12 +30,12 @@ impl Answer {
         Answer::Done(Done::default())
     }
 
-    /// Done, with something that the client should know.
+    /// Success with a warning.
     pub fn warned(warning: impl Into<String>) -> Answer {
         Answer::Done(Done { warnings: vec![warning.into()], ..Done::default() })
     }
 
-    /// `Query OK, <affected> rows affected`, with a line for people.
+    /// `Query OK, <affected> rows affected`, with an info line.
     pub fn affected(affected: u64, info: impl Into<String>) -> Answer {
         Answer::Done(Done { affected, warnings: Vec::new(), info: info.into() })
     }
@@ -44,14 +44,14 @@ impl Answer {
 /// Named columns and rows of text; `None` is SQL NULL.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RowSet {
-    /// Headings.
+    /// The column names.
     pub columns: Vec<String>,
-    /// Each as long as `columns`.
+    /// The rows, each with one cell per column.
     pub rows: Vec<Vec<Option<String>>>,
 }
 
 impl RowSet {
-    /// No rows yet.
+    /// Creates an empty result set.
     pub fn new<S: Into<String>>(columns: impl IntoIterator<Item = S>) -> RowSet {
         RowSet { columns: columns.into_iter().map(Into::into).collect(), rows: Vec::new() }
     }

@@ -1,4 +1,4 @@
-//! What statements work with.
+//! The services that statements use.
 
 use crate::audit::Audit;
 use crate::exec::dynamic::Dynamics;
@@ -12,7 +12,7 @@ use coffer_fe_query::Engine;
 use coffer_fe_raft::Meta;
 use std::sync::Arc;
 
-/// Handles to everything below; cloned freely.
+/// Handles to the frontend's services. Cheap to clone.
 #[derive(Clone)]
 pub struct Context {
     /// The replicated state.
@@ -25,13 +25,13 @@ pub struct Context {
     pub engine: Engine,
     /// Running jobs.
     pub jobs: Jobs,
-    /// Who somebody is.
+    /// Authenticates users.
     pub login: Login,
-    /// Who did what.
+    /// The audit log.
     pub audit: Audit,
-    /// Settings.
+    /// The frontend's configuration.
     pub config: Arc<Config>,
-    /// Tables with dynamic partitions as last looked at.
+    /// The latest dynamic partition check of each table.
     pub dynamics: Dynamics,
     /// Open connections.
     pub processes: Processes,

@@ -1,4 +1,5 @@
-//! DELETE by comparisons with values. On key columns it commits a predicate (`load::delete`); otherwise it is a rewrite.
+//! DELETE whose condition compares columns with literals. On key columns it commits a delete predicate
+//! (`load::delete`); otherwise it runs as a query that rewrites rows.
 
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
@@ -10,7 +11,6 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::{Delete, Rewrite, Selection};
 use coffer_table::{Comparison, Schema};
 
-/// DELETE.
 pub(super) async fn delete(context: &Context, session: &Session, delete: Delete) -> Result<Answer> {
     let on_values = context.meta.view(|state| {
         let schema = &state.table(&delete.table, session.database.as_deref())?.1.schema;
@@ -34,14 +34,14 @@ pub(super) async fn delete(context: &Context, session: &Session, delete: Delete)
     let label = format!("delete_{}", uuid::Uuid::new_v4().simple());
     let begin = Begin { database, table, label: label.clone(), timeout_s: 0 };
     let (id, visible) = context.loads.delete(&begin, &partitions, (delete.predicate, seen)).await?;
-    // A statement given again goes on with the transaction of before.
+    // A retried statement reuses the transaction, and thus the label, of its first attempt.
     let label = context.meta.view(|state| state.transactions.get(&id).map(|one| one.label.clone())).unwrap_or(label);
     let status = if visible { "VISIBLE" } else { "COMMITTED" };
     Ok(Answer::affected(0, format!("{{'label':'{label}', 'status':'{status}', 'txnId':'{id}'}}")))
 }
 
-/// A predicate compares a text column as text, while a query compares it with a number as a number. Only equality can never
-/// match a row that the query would not.
+/// Refuses comparing a text column with an unquoted number, except for equality. A delete predicate compares as text
+/// and a query as numbers, so any other comparison could delete rows that the query would not match.
 fn check_numbers(delete: &Delete, schema: &Schema) -> Result<()> {
     for (condition, _) in delete.predicate.conditions.iter().zip(&delete.unquoted).filter(|(_, unquoted)| **unquoted) {
         let kind = schema.index_of(&condition.column).map(|at| schema.columns[at].kind.arrow());

@@ -1,4 +1,4 @@
-//! Statement to executor: one exhaustive match per subject.
+//! Routes each statement to its executor, with one exhaustive match per subject.
 
 use super::answer::{Answer, Done, RowSet};
 use super::context::Context;
@@ -16,7 +16,7 @@ use coffer_fe_sql::ast::{
     SessionStatement, Statement, TableLock, TableStatement, ViewStatement,
 };
 
-/// Run one statement, if the user of the session may.
+/// Checks the session's privileges and runs one statement.
 pub async fn execute(context: &Context, session: &mut Session, statement: Statement) -> Result<Answer> {
     privilege::check(context, session, &statement)?;
     match statement {
@@ -272,7 +272,7 @@ fn from_catalog(
     rows(&state, &rights).map(Answer::Rows)
 }
 
-/// USE, also as a command of the protocol.
+/// USE, as a statement or as a protocol command.
 pub fn use_database(context: &Context, session: &mut Session, name: String) -> Result<Answer> {
     privilege::check(context, session, &Statement::Session(SessionStatement::Use(name.clone())))?;
     if names::is_system_database(&name) {
@@ -284,7 +284,7 @@ pub fn use_database(context: &Context, session: &mut Session, name: String) -> R
     Ok(Answer::ok())
 }
 
-/// LOCK TABLES: dump programs and their dumps send it. Names are looked up, so that typing errors show.
+/// LOCK TABLES, which dump tools send and dump files contain. Nothing is locked, but unknown names are reported.
 fn lock_tables(context: &Context, session: &Session, locks: &[TableLock]) -> Result<Answer> {
     let current = session.database.as_deref();
     let find = |state: &State, name: &ObjectName| {

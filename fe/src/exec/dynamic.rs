@@ -1,8 +1,8 @@
-//! Dynamic partitions: tables that get partitions ahead of time and lose those that are too old.
+//! Dynamic partitions: partitions are created ahead of time and dropped when they are too old.
 //!
-//! What a table wants is in its properties ([`spec`]); what is to be done at a given moment is a pure function of those,
-//! its partitions and that moment ([`plan`]); the leader does it (`partition_scheduler`), partition by partition through the log. A
-//! crash in between leaves some of them done; the next look does the rest. Dropped partitions go to the recycle bin.
+//! A table's properties define the policy ([`spec`]). The changes due are a pure function of the policy, the table's
+//! partitions and the time ([`plan`]). The leader (`partition_scheduler`) applies them with one log entry per
+//! partition; after a crash, the next check finishes the rest. Dropped partitions go to the recycle bin.
 
 pub(crate) use coffer_fe_schema::dynamic::spec::{is_on, is_wanted};
 
@@ -18,20 +18,20 @@ use coffer_table::{ColumnType, KeyRange};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What happened to a table when it was looked at; in the leader's memory only.
+/// The result of a table's latest dynamic partition check. Kept only in the leader's memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// When a partition was last made or dropped, milliseconds; 0: never.
+    /// When a partition was last created or dropped, in milliseconds; 0 if never.
     pub(crate) updated_ms: u64,
-    /// When it was last looked at.
+    /// When the table was last checked.
     pub(crate) looked_ms: u64,
-    /// What was in the way of a new partition; empty: nothing.
+    /// Why a partition could not be created; empty if there was no error.
     pub(crate) create_error: String,
-    /// What was in the way of dropping one.
+    /// Why a partition could not be dropped; empty if there was no error.
     pub(crate) drop_error: String,
 }
 
-/// The tables the scheduler has looked at; cloned freely.
+/// The dynamic partition status of each checked table. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct Dynamics {
     seen: Arc<Mutex<BTreeMap<TableId, Seen>>>,
@@ -39,11 +39,9 @@ pub struct Dynamics {
 
 impl Dynamics {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, Seen>> {
-        // Nothing panics while it holds the lock.
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What happened to a table.
     pub(crate) fn of(&self, table: TableId) -> Seen {
         self.lock().get(&table).cloned().unwrap_or_default()
     }
@@ -57,7 +55,7 @@ impl Dynamics {
     }
 }
 
-/// Refuse properties under which a table would want more than `most` partitions at once. Asleep it wants none.
+/// Refuses properties that would need more than `most` partitions at once. Disabled dynamic partitions need none.
 pub(super) fn check_number(properties: &BTreeMap<String, String>, most: u64) -> Result<()> {
     match spec::read(properties) {
         Ok(Some(spec)) if spec.enable => plan::check_number(&spec, most),
@@ -65,7 +63,7 @@ pub(super) fn check_number(properties: &BTreeMap<String, String>, most: u64) -> 
     }
 }
 
-/// The first partitions of a table that is being made.
+/// The initial dynamic partitions of a new table.
 pub(super) fn first_partitions(
     spec: &Spec,
     kind: ColumnType,

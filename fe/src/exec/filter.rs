@@ -55,7 +55,7 @@ pub(super) fn holds(cell: &str, condition: &RowCondition) -> bool {
         RowOperator::LessOrEqual => order != Ordering::Greater,
         RowOperator::Greater => order == Ordering::Greater,
         RowOperator::GreaterOrEqual => order != Ordering::Less,
-        // Looked at for all rows together.
+        // LIKE is evaluated separately by the caller.
         RowOperator::Like => true,
     }
 }

@@ -1,8 +1,8 @@
-//! HELP: the reference of statements, in the client.
+//! HELP: the SQL reference, shown in the client.
 //!
-//! Topics are the files of `docs/sql`, built into the program. The answers have the columns that MySQL clients know: one topic
-//! is (name, description, example), several are (name, is_it_category), a category is (source_category_name, name,
-//! is_it_category).
+//! The topics are the files of `docs/sql`, embedded in the binary. Results have the columns that MySQL clients expect:
+//! (name, description, example) for one topic, (name, is_it_category) for several, and (source_category_name, name,
+//! is_it_category) for a category.
 
 use crate::exec::answer::RowSet;
 use crate::exec::filter::like;
@@ -10,25 +10,25 @@ use crate::exec::help_topics::FILES;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// What HELP without a topic shows: the categories.
+/// The topic that HELP shows by default: the list of categories.
 const CONTENTS: &str = "Contents";
 const EXAMPLE: &str = "## Example";
 
-/// One statement.
+/// The help page of one statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
-    /// `CREATE REPOSITORY`.
+    /// The topic's name, such as `CREATE REPOSITORY`.
     pub name: &'static str,
-    /// `Backup and restore`.
+    /// The topic's category, such as `Backup and restore`.
     pub category: &'static str,
-    /// What it does, syntax, properties, privileges.
+    /// The statement's purpose, syntax, properties and privileges.
     pub description: String,
-    /// Statements that work.
+    /// Example statements.
     pub example: String,
 }
 
 impl Topic {
-    /// Whether a line of its syntax begins with the first of these words and has the others in their order.
+    /// Whether a line of the syntax section starts with the first of `words` and contains the others in order.
     fn has_syntax(&self, words: &str) -> bool {
         let syntax = self.description.split_once("\nSyntax\n").map_or("", |(_, syntax)| syntax);
         let mut lines = syntax.split("\nPrivileges\n").next().unwrap_or_default().lines();
@@ -43,7 +43,7 @@ impl Topic {
 pub static TOPICS: LazyLock<BTreeMap<&'static str, Topic>> =
     LazyLock::new(|| FILES.iter().map(|text| read(text)).map(|topic| (topic.name, topic)).collect());
 
-/// One file: a heading, a line with the category, text, and the section with the example.
+/// Parses a topic file: a heading, a category line, the description and the example section.
 fn read(text: &'static str) -> Topic {
     let (heading, rest) = text.split_once('\n').unwrap_or((text, ""));
     let (category, rest) = rest.trim_start().split_once('\n').unwrap_or(("", rest));
@@ -56,7 +56,7 @@ fn read(text: &'static str) -> Topic {
     }
 }
 
-/// Markdown as it reads well in a terminal: no fences.
+/// Strips code fences and heading markers for display in a terminal.
 fn plain(markdown: &str) -> String {
     let lines = markdown.lines().filter(|line| !line.starts_with("```"));
     let text: Vec<&str> = lines.map(|line| line.trim_start_matches("## ")).collect();
@@ -83,7 +83,7 @@ pub fn help(wanted: &str) -> RowSet {
     if !about.is_empty() {
         return topics(&about);
     }
-    // COMMIT, ALTER VIEW, UNLOCK TABLES: on the page of another statement.
+    // Search the syntax sections, since COMMIT, ALTER VIEW and UNLOCK TABLES are on other statements' pages.
     topics(&TOPICS.values().filter(|topic| topic.has_syntax(&upper)).collect::<Vec<_>>())
 }
 

@@ -1,4 +1,4 @@
-//! The files of the reference.
+//! The embedded files of the SQL reference.
 
 macro_rules! files {
     ($($name:literal,)*) => {

@@ -1,18 +1,18 @@
-//! Names that belong to the system, and addresses. The form of names is checked by the parser.
+//! Reserved names and address parsing. The parser checks the syntax of names.
 
 pub use crate::compat::in_names::*;
 
 use coffer_fe_meta::error::{Error, Result};
 
-/// Names that are taken by the system.
+/// Name of the built-in, read-only system database.
 pub const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// Whether a database of this name is made by the system, and read only.
+/// Whether `name` is a read-only system database.
 pub fn is_system_database(name: &str) -> bool {
     name.eq_ignore_ascii_case(INFORMATION_SCHEMA)
 }
 
-/// "host:port" of ALTER SYSTEM.
+/// Parses the "host:port" argument of ALTER SYSTEM.
 pub fn host_and_port(address: &str) -> Result<(String, u16)> {
     let wrong = |why: &str| Error::invalid(format!("address '{address}' is not host:port: {why}"));
     let (host, port) = address.trim().rsplit_once(':').ok_or_else(|| wrong("the port is missing"))?;

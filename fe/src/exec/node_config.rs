@@ -1,5 +1,5 @@
-//! ADMIN SHOW and SET BACKEND or BROKER CONFIG: this frontend asks the processes themselves, all at the same time. What is
-//! set holds until they stop; their files are the operator's.
+//! ADMIN SHOW and SET BACKEND or BROKER CONFIG. This frontend calls the processes directly and concurrently. A setting
+//! lasts until the process stops; configuration files are not changed.
 
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
@@ -14,10 +14,8 @@ use coffer_proto::{channel, status};
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// A process that takes longer does not answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Run the statement.
 pub(super) async fn run(context: &Context, asked: NodeConfig) -> Result<Answer> {
     let nodes = context.meta.view(|state| chosen(state, &asked))?;
     let kind = if asked.brokers { "broker" } else { "backend" };
@@ -37,7 +35,7 @@ pub(super) async fn run(context: &Context, asked: NodeConfig) -> Result<Answer> 
     Ok(Answer::Rows(rows))
 }
 
-/// Addresses of the processes that are meant, each once.
+/// Deduplicated addresses of the processes that the statement targets.
 fn chosen(state: &State, asked: &NodeConfig) -> Result<Vec<String>> {
     let mut known: Vec<String> = match asked.brokers {
         true => state.brokers.values().flat_map(|group| group.addresses.clone()).collect(),
@@ -77,7 +75,7 @@ async fn ask(kind: &str, node: &str, set: &HashMap<String, String>) -> Result<Ve
     }
 }
 
-/// A change is an error when one process did not make it; the text says which did.
+/// The result of a SET. It fails if any process failed, and the error lists those that applied the change.
 fn changed(kind: &str, nodes: &[String], answers: Vec<Result<Vec<ProcessOption>>>) -> Result<Answer> {
     let mut done = Vec::new();
     let mut failed = None;

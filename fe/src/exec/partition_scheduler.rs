@@ -1,8 +1,9 @@
-//! Background task of the leader that creates and drops dynamic partitions, and drops those beyond a retention count.
+//! The leader's background task that creates and drops dynamic partitions, and drops partitions beyond a retention
+//! count.
 //!
-//! Tables are looked at when they or their properties are new to this leader, and else every
-//! `dynamic_partition_check_interval_seconds`. Nothing here is durable: a new leader looks at all of them. Each change is a
-//! command of its own and checked again by `apply`, so that losing the leadership in between does no harm.
+//! A table is checked when it or its properties are new to this leader, and otherwise every
+//! `dynamic_partition_check_interval_seconds`. No state is persisted, so a new leader checks every table. Each change
+//! is its own command that `apply` validates again, so losing the leadership midway is harmless.
 
 use crate::exec::context::Context;
 use coffer_fe_meta::catalog::partition_retention;
@@ -20,10 +21,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Between looks at what is due.
+/// Interval between scans for tables that are due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The properties a table was last looked at with, and when.
+/// Each table's properties at its last check, and the time of that check.
 type Looked = HashMap<TableId, (BTreeMap<String, String>, Instant)>;
 
 /// Maintain dynamic partitions while this frontend leads, until `shutdown`.
@@ -48,7 +49,7 @@ async fn look(context: &Context, looked: &mut Looked) {
     let mut due = Vec::new();
     let mut known = Looked::new();
     for (db, table) in state.databases.values().flat_map(|db| db.tables.values().map(move |table| (db.id, table))) {
-        // A table that is skipped is due as soon as its database takes writes again.
+        // A skipped table becomes due as soon as its database is writable again.
         let is_managed = spec::is_on(&table.properties) || partition_retention::limit(&table.properties).is_some();
         if !is_managed || state.check_writable(db).is_err() {
             continue;
@@ -90,7 +91,7 @@ async fn expire(context: &Context, db: DbId, table: TableId) {
     }
 }
 
-/// One table as it is now.
+/// Brings one table's dynamic partitions up to date.
 async fn one(context: &Context, db: DbId, id: TableId) {
     let state = context.meta.view(State::clone);
     let Some((_, table)) = state.table_by_id(db, id) else { return };
@@ -135,7 +136,7 @@ fn of(table: &Table, spec: &Spec, most: u64) -> Option<Plan> {
     Some(plan::plan(spec, kind, table.partitions.values(), (now, most)))
 }
 
-/// Whether there was something to add.
+/// Creates the planned partitions, and returns whether there were any.
 async fn add(
     context: &Context,
     state: &State,

@@ -1,8 +1,8 @@
-//! Who may do what: the one table of statements and the privileges they need.
+//! Maps each statement to the privileges that it requires.
 //!
-//! A statement is checked by the frontend that took it, before it runs or is sent on to the leader, which looks once more.
-//! Rights are looked up for every statement, so that GRANT, REVOKE and DROP USER act on sessions that are open. What a
-//! statement reads by way of the query engine is checked where its tables are pinned (`query::pin`), and lists leave out what the user may not see.
+//! The receiving frontend checks a statement before running or forwarding it, and the leader checks it again.
+//! Privileges are looked up per statement, so GRANT, REVOKE and DROP USER affect open sessions. Tables read through the
+//! query engine are checked when they are pinned (`query::pin`), and listings omit objects that the user may not see.
 
 use crate::exec::broker_load::server_access;
 use crate::exec::context::Context;
@@ -20,39 +20,37 @@ use coffer_fe_sql::ast::{
 use std::collections::BTreeSet;
 use std::iter;
 
-/// What a statement needs.
+/// The privileges that a statement requires.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Need<'a> {
-    /// To be logged in. Statements that read tables or list things look at rights again where they do.
+    /// Only a login. Statements that read tables or list objects check privileges during execution.
     Nothing,
-    /// One of these on `*.*`; error 1227.
+    /// Any one of these privileges on `*.*`; error 1227.
     Global(&'static [Privilege]),
-    /// ADMIN, for this reason; error 1227.
+    /// ADMIN, with the reason for the error message; error 1227.
     AdminBecause(&'static str),
-    /// This on a database; error 1044.
+    /// A privilege on a database; error 1044.
     OnDatabase(Privilege, Option<&'a str>),
-    /// This on a table; error 1142.
+    /// A privilege on a table; error 1142.
     OnTable(Privilege, &'a ObjectName),
-    /// The same, for a name that the statement does not write out with its database.
+    /// Like `OnTable`, for a table name that the statement does not qualify with its database.
     OnName(Privilege, Option<&'a str>, &'a str),
-    /// SELECT on both tables or on neither: who may read one of them would read the other under its name. Error 1142.
+    /// SELECT on both tables or on neither, because a swap would expose one table under the other's name; error 1142.
     ReadAlike(&'a ObjectName, &'a str),
-    /// Each of these.
     All(Vec<Need<'a>>),
-    /// To see a database; error 1044.
+    /// The database must be visible to the user; error 1044.
     SeeDatabase(Option<&'a str>),
-    /// To see a table; error 1142.
+    /// The table must be visible to the user; error 1142.
     SeeTable(&'a ObjectName),
-    /// What [`account`] says.
+    /// An account statement, checked by [`check_account_statement`].
     Account(&'a AccountStatement),
 }
 
-/// The table.
 fn need(statement: &Statement) -> Need<'_> {
     match statement {
-        // SELECT on each table it names.
+        // The query engine checks SELECT on each referenced table.
         Statement::Query(_) => Need::Nothing,
-        // And SELECT on each table that the rows come from.
+        // The query engine also checks SELECT on each source table.
         Statement::Insert(insert) => Need::OnTable(Load, &insert.table),
         Statement::Delete(delete) => Need::OnTable(Load, &delete.table),
         Statement::Rewrite(rewrite) => match &**rewrite {
@@ -136,7 +134,7 @@ fn need_of_load(statement: &LoadStatement) -> Need<'_> {
             let on_table = Need::OnName(Load, load.label.database.as_deref(), &load.table);
             Need::All(iter::once(on_table).chain(server_access(load).map(Need::AdminBecause)).collect())
         }
-        // Both find only the jobs on tables where the user has LOAD.
+        // CANCEL LOAD and SHOW LOAD find only the jobs on tables where the user has LOAD.
         LoadStatement::Cancel { database, .. } | LoadStatement::Show { database, .. } => {
             Need::SeeDatabase(database.as_deref())
         }
@@ -186,12 +184,12 @@ fn need_of_session<'a>(statement: &'a SessionStatement) -> Need<'a> {
         | SessionStatement::ShowCollation
         | SessionStatement::ShowCharacterSet
         | SessionStatement::ShowEmpty { .. } => Need::Nothing,
-        // What the locks of MySQL are for.
+        // A write lock needs LOAD and a read lock needs SELECT, matching what MySQL uses these locks for.
         SessionStatement::LockTables(locks) => {
             let need = |lock: &'a TableLock| Need::OnTable(if lock.write { Load } else { Select }, &lock.table);
             Need::All(locks.iter().map(need).collect())
         }
-        // KILL: one's own connections, those of others with ADMIN; the list of connections knows whose they are.
+        // `Processes::kill` checks ownership: killing another account's connection needs ADMIN.
         SessionStatement::Kill { .. } => Need::Nothing,
         // Lists only what the user may see.
         SessionStatement::ShowProcessList { .. } => Need::Nothing,
@@ -203,11 +201,11 @@ fn need_of_table(statement: &TableStatement) -> Need<'_> {
         TableStatement::CreateTable(table) | TableStatement::ExplainCreate(table) => {
             Need::OnTable(Create, &table.table)
         }
-        // And the right to see the other one.
+        // The source table must also be visible, which is checked during execution.
         TableStatement::CreateLike { table, .. } => Need::OnTable(Create, table),
         TableStatement::DropTable { table, .. } => Need::OnTable(Drop, table),
         TableStatement::TruncateTable { table, .. } => Need::OnTable(Load, table),
-        // Privileges belong to names: rows that get another one would be read with those of that name.
+        // Privileges are granted on names, so after a rename the new name's grants apply to the rows.
         TableStatement::AlterTable { table, change: TableChange::Rename(to) } => {
             renamed_table(table.database.as_deref(), &table.name, to)
         }
@@ -237,7 +235,7 @@ fn need_of_table(statement: &TableStatement) -> Need<'_> {
 
 fn need_of_view(statement: &ViewStatement) -> Need<'_> {
     match statement {
-        // And SELECT on each table that it reads.
+        // SELECT on each table that the view reads is checked during execution.
         ViewStatement::CreateView(create) if create.alter => Need::OnTable(Alter, &create.view),
         ViewStatement::CreateView(create) if create.or_replace => {
             Need::All(vec![Need::OnTable(Create, &create.view), Need::OnTable(Drop, &create.view)])
@@ -269,13 +267,12 @@ pub fn need_admin(context: &Context, session: &Session) -> Result<()> {
     context.meta.view(|state| global(&state.rights(&session.who())?, &[Admin]))
 }
 
-/// Refuse a user that does not see a table: for commands of the protocol that are no statements.
+/// Fails unless the table is visible to the user. For protocol commands that are not SQL statements.
 pub fn need_to_see(state: &State, session: &Session, database: &str, table: &str) -> Result<()> {
     let who = session.who();
     if state.rights(&who)?.sees_table(database, table) { Ok(()) } else { Err(table_denied("SHOW", &who.name(), table)) }
 }
 
-/// [`check`] against a state.
 fn decide(state: &State, who: &Who, current: Option<&str>, statement: &Statement) -> Result<()> {
     let rights = state.rights(who)?;
     meets(state, &rights, (who, current), &need(statement))
@@ -323,7 +320,7 @@ fn meets(state: &State, rights: &Rights<'_>, (who, current): (&Who, Option<&str>
     }
 }
 
-/// Whether somebody logged in as this account.
+/// Whether `who` is logged in as the account `name`.
 fn is_own(state: &State, who: &Who, name: &AccountName) -> bool {
     state.account(who).is_some_and(|(key, _)| key == name.key())
 }
@@ -336,7 +333,7 @@ fn global(rights: &Rights<'_>, one_of: &[Privilege]) -> Result<()> {
     Err(privilege_needed(&names.join(", ")))
 }
 
-/// Without a database, the statement fails for that reason.
+/// Checks a table privilege. Passes if there is no database, because execution then reports that error.
 fn on_table(
     rights: &Rights<'_>,
     who: &Who,
@@ -351,8 +348,8 @@ fn on_table(
     }
 }
 
-/// Users are made by those who hold GRANT, changed, replaced and dropped by those who hold ADMIN; nobody changes somebody who holds
-/// NODE without holding it. Nobody grants what they do not hold. One's own password is one's own.
+/// Creating a user needs GRANT; altering, replacing or dropping one needs ADMIN, plus NODE if the target has NODE.
+/// Users can grant only privileges that they hold, and can always change their own password.
 fn account(
     state: &State,
     rights: &Rights<'_>,
@@ -391,8 +388,8 @@ fn account(
     }
 }
 
-/// Another account of a name that has some: where it describes a client better, it is used instead of them, so it takes what
-/// changing each of them takes. One that is there already fails for that reason.
+/// A new account for an existing user name can shadow that name's other accounts, so it needs the privileges to change
+/// each of them. An existing account passes, because execution reports the duplicate.
 fn beside(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> {
     if state.users.contains_key(&name.key()) {
         return Ok(());
@@ -401,17 +398,17 @@ fn beside(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> 
     others.try_for_each(|other| change_of(state, rights, &other))
 }
 
-/// Change or drop somebody else.
+/// Checks the privileges to alter or drop another account.
 fn change_of(state: &State, rights: &Rights<'_>, name: &AccountName) -> Result<()> {
     global(rights, &[Admin])?;
     match state.rights_of(&Grantee::User(name.clone()), "ALTER USER") {
         Ok(theirs) if theirs.holds(Node) => global(rights, &[Node]),
-        // One that is not there fails for that reason.
+        // Execution reports a missing account.
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-/// Grant or revoke.
+/// Checks the privileges for GRANT or REVOKE.
 fn hand_on(state: &State, rights: &Rights<'_>, what: &Granted, current: Option<&str>) -> Result<()> {
     match what {
         Granted::Roles(roles) => {
@@ -432,7 +429,7 @@ fn hand_on(state: &State, rights: &Rights<'_>, what: &Granted, current: Option<&
     }
 }
 
-/// Whoever gives or takes a role with NODE must hold it; ADMIN covers the rest.
+/// Granting or revoking a role that has NODE needs NODE; ADMIN covers all other privileges.
 fn hand_on_roles(state: &State, rights: &Rights<'_>, roles: &BTreeSet<String>) -> Result<()> {
     for role in roles {
         let Some(held) = Rights::of_role(role, &state.roles) else { continue };
@@ -446,7 +443,7 @@ fn hand_on_roles(state: &State, rights: &Rights<'_>, roles: &BTreeSet<String>) -
     Ok(())
 }
 
-/// Where a privilege is granted, with the session's database filled in.
+/// The scope of a grant, defaulting to the session's database.
 pub(super) fn scope(on: &GrantOn, current: Option<&str>) -> Result<Scope> {
     let database = |given: Option<&String>| {
         given.map(String::as_str).or(current).map(str::to_owned).ok_or_else(error::no_database)
@@ -459,7 +456,7 @@ pub(super) fn scope(on: &GrantOn, current: Option<&str>) -> Result<Scope> {
     })
 }
 
-/// Whether a session may end another's connection.
+/// Whether the session may kill other accounts' connections.
 pub(super) fn may_kill(context: &Context, session: &Session) -> Result<bool> {
     context.meta.view(|state| Ok::<_, Error>(state.rights(&session.who())?.holds(Admin)))
 }

@@ -1,4 +1,4 @@
-//! Who is connected and what they do, for SHOW PROCESSLIST and the connection limit.
+//! Registry of client connections and their statements, for SHOW PROCESSLIST and the connection limit.
 
 use crate::exec::answer::RowSet;
 use coffer_fe_meta::error::{Error, Result, number};
@@ -20,40 +20,40 @@ pub struct Processes {
 pub struct Process {
     /// The user; empty before the login is complete.
     pub user: String,
-    /// The key of the account that logged in: people of the same name from elsewhere may be others.
+    /// Key of the logged-in account. The same user name from another host may be a different account.
     pub account: Option<String>,
     /// Whether the login is complete.
     pub admitted: bool,
-    /// Where the client is.
+    /// The client's address.
     pub host: String,
     /// Current database.
     pub database: Option<String>,
-    /// The statement at hand, masked.
+    /// The running statement, with secrets masked.
     pub statement: Option<String>,
-    /// Since when it runs, or since when there is none.
+    /// When the statement started, or when the connection became idle.
     pub since: Instant,
-    /// Its number among those of this connection.
+    /// Sequence number of the statement within this connection.
     number: u64,
-    /// Ends the connection.
+    /// Cancelled to close the connection.
     pub stop: CancellationToken,
-    /// Ends the statement at hand.
+    /// Notified to interrupt the running statement.
     pub interrupt: Arc<Notify>,
 }
 
 impl Process {
-    /// Whether this account logged in here.
+    /// Whether the connection is logged in as `account`.
     pub fn is_of(&self, account: Option<&str>) -> bool {
         account.is_some() && self.account.as_deref() == account
     }
 }
 
-/// Longest statement text kept for SHOW FULL PROCESSLIST, bytes.
+/// Maximum statement text kept for SHOW FULL PROCESSLIST.
 const MAX_KEPT_BYTES: usize = 4_096;
 /// Characters of a statement that SHOW PROCESSLIST shows without FULL.
 const SHOWN_CHARS: usize = 100;
 
 impl Processes {
-    /// A connection was opened. The answers say when it should end, and when its statement should.
+    /// Registers a connection. Returns the handles that signal to close it and to interrupt its statement.
     pub fn open(&self, connection: u32, host: &str) -> (CancellationToken, Arc<Notify>) {
         let (stop, interrupt) = (CancellationToken::new(), Arc::new(Notify::new()));
         let process = Process {
@@ -72,12 +72,12 @@ impl Processes {
         (stop, interrupt)
     }
 
-    /// What [`Processes::open`] answered for this connection.
+    /// The handles that [`Processes::open`] returned for this connection.
     pub fn handles(&self, connection: u32) -> Option<(CancellationToken, Arc<Notify>)> {
         self.lock().get(&connection).map(|process| (process.stop.clone(), Arc::clone(&process.interrupt)))
     }
 
-    /// The login of a connection is complete; `false` when `most` others are logged in already.
+    /// Marks a connection as logged in. Returns `false` if `most` other connections already are.
     pub fn admit(&self, connection: u32, account: Option<&str>, most: usize) -> bool {
         let mut open = self.lock();
         if open.iter().filter(|(other, process)| process.admitted && **other != connection).count() >= most {
@@ -90,7 +90,7 @@ impl Processes {
         true
     }
 
-    /// KILL: an account may end its own connections, and `any` where it has the privilege.
+    /// KILL. An account may kill its own connections, or any connection if `any` is set.
     pub fn kill(&self, connection: u32, account: Option<&str>, any: bool, query_only: bool) -> Result<()> {
         let processes = self.lock();
         let process = processes.get(&connection).ok_or_else(|| {
@@ -110,17 +110,17 @@ impl Processes {
         Ok(())
     }
 
-    /// It is gone.
+    /// Unregisters a connection.
     pub fn close(&self, connection: u32) {
         self.lock().remove(&connection);
     }
 
-    /// How many are logged in.
+    /// Number of logged-in connections.
     pub fn count(&self) -> usize {
         self.lock().values().filter(|process| process.admitted).count()
     }
 
-    /// A statement begins, or the connection falls idle. Returns the number of the statement.
+    /// Records that a statement started or that the connection became idle. Returns the statement's number.
     pub fn update(&self, connection: u32, user: &str, database: Option<&str>, statement: Option<&str>) -> u64 {
         let mut open = self.lock();
         let Some(process) = open.get_mut(&connection) else { return 0 };
@@ -132,7 +132,7 @@ impl Processes {
         process.number
     }
 
-    /// The last row of a statement is out. Another one may be at hand by then, when this one was read through a cursor.
+    /// Records that a statement sent its last row. With a cursor, a later statement may be running by then.
     pub fn ended(&self, connection: u32, statement: u64) {
         if let Some(process) = self.lock().get_mut(&connection).filter(|process| process.number == statement) {
             process.statement = None;
@@ -140,12 +140,12 @@ impl Processes {
         }
     }
 
-    /// All of them, by number.
+    /// All connections, ordered by id.
     pub fn list(&self) -> Vec<(u32, Process)> {
         self.lock().iter().map(|(connection, process)| (*connection, process.clone())).collect()
     }
 
-    /// As SHOW PROCESSLIST has them: those of an account, or `any`; with whole statements when `full`.
+    /// Rows of SHOW PROCESSLIST for one account, or for all if `any`. Statements are shortened unless `full`.
     pub fn shown(&self, account: Option<&str>, any: bool, full: bool) -> RowSet {
         let mut set = RowSet::new(["Id", "User", "Host", "db", "Command", "Time", "State", "Info"]);
         for (connection, process) in self.list() {

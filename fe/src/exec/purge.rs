@@ -8,9 +8,8 @@ use coffer_stdx::shutdown::Shutdown;
 use coffer_stdx::time::now_ms;
 use std::time::Duration;
 
-/// Time between checks for expired entries.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Entries of the recycle bin that one change removes; the rest goes with the next look.
+/// Maximum entries erased per command; the next check handles the rest.
 const MAX_ERASED: usize = 1_000;
 
 /// Purge the recycle bin while this frontend leads, until `shutdown`.
@@ -27,12 +26,11 @@ async fn follow(context: Context) {
     }
 }
 
-/// What is in the bin for too long is gone.
 async fn sweep(context: &Context) -> Result<()> {
     let keep_ms = context.config.catalog_trash_expire_second.get().saturating_mul(1_000);
     let Some(upto_ms) = now_ms().checked_sub(keep_ms) else { return Ok(()) };
     let entries = context.meta.view(|state| {
-        // A metadata recovery restarts the clock, because the lost state may have recovered the entry.
+        // A metadata recovery restarts the expiry period, because the lost log may have had a RECOVER of the entry.
         let since_ms = state.recovery.started_ms();
         let old = state.bin.iter().filter(|(_, entry)| entry.dropped_ms.max(since_ms) <= upto_ms);
         old.map(|(id, _)| *id).take(MAX_ERASED).collect::<Vec<u64>>()

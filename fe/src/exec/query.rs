@@ -1,4 +1,4 @@
-//! SELECT, EXPLAIN and the like: handed to the query engine with what the session says.
+//! SELECT, EXPLAIN and similar statements, passed to the query engine with the session's settings.
 
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
@@ -13,23 +13,23 @@ use coffer_mysql::Column;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The table whose rows only the session layer knows.
+/// The system table whose rows come from the connection registry.
 const PROCESSLIST: &str = "processlist";
 
 /// How long a query waits for the leader to reconcile its backends after a metadata recovery.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Longer texts take turns to be parsed, because a syntax tree is several hundred times as large as its text.
+/// Longer statements need a permit to parse, because a syntax tree is several hundred times the size of its text.
 const SHORT_TEXT_BYTES: usize = 4 << 10;
 static LONG_PARSES: Semaphore = Semaphore::const_new(4);
 
-/// Parse a statement without holding up the threads that run Raft and other connections.
+/// Parses a statement without blocking the threads that run Raft and other connections.
 pub(crate) async fn parse(text: &str) -> Result<Statement> {
     let text = text.to_owned();
     parsing(text.len(), move || coffer_fe_sql::parse(&text)).await
 }
 
-/// Run `work`, which parses so many bytes of SQL, on a blocking thread.
+/// Runs `work`, which parses `bytes` bytes of SQL, on a blocking thread.
 pub(super) async fn parsing<T: Send + 'static>(
     bytes: usize,
     work: impl FnOnce() -> Result<T> + Send + 'static,
@@ -42,7 +42,7 @@ pub(super) async fn parsing<T: Send + 'static>(
     task.await.map_err(|error| Error::bug(format!("parse a statement: {error}")))?
 }
 
-/// SELECT.
+/// Executes a SELECT.
 pub async fn query(context: &Context, session: &Session, sql: &str) -> Result<Answer> {
     let mut caller = caller(session);
     if sql.to_ascii_lowercase().contains(PROCESSLIST) {
@@ -58,12 +58,12 @@ pub async fn query(context: &Context, session: &Session, sql: &str) -> Result<An
     context.engine.query(&caller, sql).await.map(Answer::Stream)
 }
 
-/// The columns that a SELECT will have.
+/// The result columns of a SELECT.
 pub async fn columns(context: &Context, session: &Session, sql: &str) -> Result<Vec<Column>> {
     context.engine.columns(&caller(session), sql).await
 }
 
-/// The session as the query engine wants it.
+/// The session settings that the query engine needs.
 pub(super) fn caller(session: &Session) -> Caller {
     Caller {
         who: session.who(),

@@ -16,7 +16,6 @@ use coffer_fe_sql::ast::{BinKind, ObjectName, Recover, RowFilter};
 use coffer_proto::ids::{DbId, TableId};
 use coffer_stdx::time::now_ms;
 
-/// RECOVER.
 pub(super) async fn recover(context: &Context, session: &Session, recover: &Recover) -> Result<Answer> {
     let current = session.database.as_deref();
     let entry = context.meta.view(|state| find(state, recover, current))?;
@@ -34,14 +33,15 @@ pub(super) async fn recover(context: &Context, session: &Session, recover: &Reco
     Ok(Answer::ok())
 }
 
-/// The table whose data will be exchanged for what is in the bin.
+/// For a dropped partition of an unpartitioned table, the table whose current data the recovery replaces.
 fn without_partitions(state: &State, entry: u64) -> Option<(DbId, TableId)> {
     let Dropped::Partition { db, table, .. } = &state.bin.get(&entry)?.what else { return None };
     let (_, known) = state.table_by_id(*db, *table)?;
     known.partition_columns.is_empty().then_some((*db, *table))
 }
 
-/// What views say when a database comes back as `name`: its own, and, unless another has its old name, those of all others.
+/// Rewritten view definitions for a database that is recovered as `name`. Covers its own views and, unless another
+/// database now has its old name, the views of all other databases.
 fn texts_of(state: &State, entry: u64, name: &str) -> Option<NewTexts> {
     let Dropped::Database(database) = &state.bin.get(&entry)?.what else { return None };
     let alone = state.find_database(&database.name).is_none();
@@ -49,9 +49,9 @@ fn texts_of(state: &State, entry: u64, name: &str) -> Option<NewTexts> {
     Some(coffer_fe_sql::view_text::new_texts(state, (&database.name, name), among))
 }
 
-/// The youngest of that name, or the one of that id.
+/// Finds the entry with the given id, or the most recently dropped one with the given name.
 fn find(state: &State, recover: &Recover, current: Option<&str>) -> Result<u64> {
-    // The partition of an unpartitioned table also goes by the table's current name, which a rename may have changed.
+    // The partition of an unpartitioned table also matches the table's current name, which a rename may have changed.
     let is_table_name = |entry: &BinEntry| {
         let table = without_partitions(state, entry.what.id()).and_then(|(db, table)| state.table_by_id(db, table));
         table.is_some_and(|(_, table)| table.name.eq_ignore_ascii_case(&recover.name))
@@ -132,7 +132,7 @@ pub(super) async fn erase(context: &Context, kind: BinKind, id: u64) -> Result<A
         BinKind::Table => "Table",
         BinKind::Partition => "Partition",
     };
-    // A view has its id where tables have theirs.
+    // Views are addressed by table id.
     let is_kind = |kind: &str| kind == word || (word == "Table" && kind == "View");
     let known = context.meta.view(|state| state.bin.get(&id).is_some_and(|entry| is_kind(entry.what.kind())));
     if !known {

@@ -88,7 +88,7 @@ pub(crate) fn state() -> State {
     state
 }
 
-/// A backup of `db` that runs under this label, into a new repository.
+/// Creates a repository and a running backup of `db` with this label.
 pub(crate) fn backup(state: &mut State, label: &str) -> JobId {
     let repository = NewRepository {
         name: "r".to_owned(),

@@ -1,4 +1,4 @@
-//! What one connection remembers between statements.
+//! Per-connection session state.
 
 use coffer_fe_meta::account::Who;
 use coffer_stdx::Error;
@@ -8,23 +8,23 @@ use std::sync::Arc;
 /// One client's session.
 #[derive(Debug, Clone, Default)]
 pub struct Session {
-    /// Number of the connection, as in SHOW PROCESSLIST.
+    /// Connection id, as shown by SHOW PROCESSLIST.
     pub connection: u32,
     /// The user, as authenticated.
     pub user: String,
-    /// Where the client is.
+    /// The client's address.
     pub host: String,
-    /// The ticket of the account that the password was checked against; without it the best match of user and host counts.
+    /// The logged-in account (see `User::ticket`). If `None`, the best match for user and host is used.
     pub account: Option<String>,
     /// The current database.
     pub database: Option<String>,
     /// Variables that were SET, by lower-case name.
     pub variables: BTreeMap<String, String>,
-    /// Variables that are what the process is, such as its port.
+    /// Variables that describe this process, such as its port.
     pub fixed: Arc<BTreeMap<&'static str, String>>,
     /// Protocol and cipher of the connection; `None` without TLS.
     pub tls: Option<(String, String)>,
-    /// The last statement whose leader was lost.
+    /// The last statement whose outcome is unknown because the leader was lost.
     pub unclear: Option<Unclear>,
     /// Warnings of the last statement, for SHOW WARNINGS.
     pub warnings: Vec<String>,
@@ -32,14 +32,14 @@ pub struct Session {
     pub error: Option<Error>,
 }
 
-/// A statement that may or may not have taken effect. Given again it is the same request, which is done once.
+/// A statement that may or may not have taken effect. Resubmitting it reuses the request id, so it is applied once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unclear {
-    /// As it came.
+    /// The statement text as received.
     pub text: String,
-    /// Where names without a database were looked for.
+    /// The session's current database at the time.
     pub database: Option<String>,
-    /// Its id.
+    /// The request id.
     pub request: String,
 }
 
@@ -49,13 +49,13 @@ impl Session {
         Session { connection, user: user.into(), host: host.into(), ..Session::default() }
     }
 
-    /// Whom questions about rights are about.
+    /// The identity used for privilege checks.
     pub fn who(&self) -> Who {
         Who { user: self.user.clone(), host: self.host.clone(), account: self.account.clone() }
     }
 
-    /// A statement that changes something begins: the id of its request, when it is the one with the unclear end again.
-    /// Behind any other change that one is a new request.
+    /// Called when a write statement starts. Returns the earlier request id if this repeats the statement with an
+    /// unknown outcome. Any other write clears that id.
     pub fn given_again(&mut self, text: &str) -> Option<String> {
         let unclear = self.unclear.take()?;
         (unclear.text == text && unclear.database == self.database).then_some(unclear.request)

@@ -1,8 +1,8 @@
-//! ADMIN SHOW and SET FRONTEND CONFIG. What is set holds until the process stops; the file is the operator's.
+//! ADMIN SHOW and SET FRONTEND CONFIG. A setting lasts until the process stops; the file is not changed.
 //!
-//! Almost all that can be changed only the leader reads (`MasterOnly`): `forward` brings it there, and shows what holds there.
-//! Bounds that are the same on every frontend are no options; those that scripts ask for by name are shown as ones that
-//! cannot be changed, and one that scripts set before they do something else is taken and changes nothing.
+//! Only the leader reads most mutable options (`MasterOnly`), so `forward` sets them there and shows the leader's
+//! values. Hard-coded limits that scripts query by name are shown as immutable options. One option that scripts
+//! commonly set is accepted and ignored.
 
 use crate::exec::answer::{Answer, Done, RowSet};
 use crate::exec::context::Context;
@@ -12,17 +12,16 @@ use coffer_fe_meta::limits::MAX_ENDED_JOBS_PER_DATABASE;
 use coffer_fe_sql::ast::Properties;
 use coffer_stdx::options;
 
-/// The options that each frontend has for itself.
+/// Mutable options that apply to each frontend separately.
 const OWN: [&str; 1] = ["log.level"];
-/// Where `MasterOnly` stands in a row.
 const MASTER_ONLY: usize = 4;
-/// Name, value, type and why it changes nothing.
+/// The option that is accepted and ignored: name, value, type and the reason.
 const INERT: (&str, &str, &str, &str) =
     ("ignore_backup_not_support_table_type", "false", "boolean", "there are no tables that cannot be backed up");
-/// Characters of the name of a table, and of a label.
+/// Maximum length in characters of a table name and of a label.
 const NAME_CHARACTERS: (usize, usize) = (64, 128);
 
-/// Name, value, type and meaning of what never changes.
+/// The immutable options: name, value, type and description.
 fn fixed() -> [(&'static str, String, &'static str, &'static str); 7] {
     let (number, switch) = ("long", "boolean");
     [
@@ -41,12 +40,12 @@ fn fixed() -> [(&'static str, String, &'static str, &'static str); 7] {
     ]
 }
 
-/// Whether these options concern the frontend that is asked, and no other.
+/// Whether all these options apply only to the frontend that received the statement.
 pub fn are_own(wanted: &Properties) -> bool {
     wanted.keys().all(|key| OWN.contains(&key.as_str()))
 }
 
-/// What this frontend shows, with the values of the leader where only that one uses them.
+/// This frontend's rows, with the `MasterOnly` rows replaced by the leader's.
 pub fn with_those_of_the_leader(mut own: RowSet, leader: &RowSet) -> RowSet {
     for row in own.rows.iter_mut().filter(|row| row[MASTER_ONLY].as_deref() == Some("true")) {
         if let Some(theirs) = leader.rows.iter().find(|theirs| theirs.first() == row.first()) {
@@ -56,7 +55,6 @@ pub fn with_those_of_the_leader(mut own: RowSet, leader: &RowSet) -> RowSet {
     own
 }
 
-/// ADMIN SHOW FRONTEND CONFIG.
 pub(super) fn show(context: &Context, pattern: Option<&str>) -> Result<RowSet> {
     let mut set = RowSet::new(["Key", "Value", "Type", "IsMutable", "MasterOnly", "Comment"]);
     let is_wanted = chooser(pattern);
@@ -76,7 +74,7 @@ pub(super) fn show(context: &Context, pattern: Option<&str>) -> Result<RowSet> {
     Ok(set)
 }
 
-/// ADMIN SET FRONTEND CONFIG: all of them, or none. `everywhere`: the statement said ALL FRONTENDS.
+/// ADMIN SET FRONTEND CONFIG: sets all the options or none. `everywhere` is true for ALL FRONTENDS.
 pub(super) fn set(context: &Context, wanted: &Properties, everywhere: bool) -> Result<Answer> {
     let mut wanted = wanted.clone();
     for (key, value, _, comment) in fixed() {

@@ -1,8 +1,8 @@
-//! System and session variables: what drivers ask for and set on connect.
+//! System and session variables that drivers read and set on connect.
 //!
-//! Most have no effect here; they are remembered, so that a client reads back what it has set. What would change the
-//! meaning of statements is followed (`time_zone`) or refused (modes of `sql_mode`). Values are kept as
-//! `SELECT @@name` shows them; switches are 1 and 0 there, ON and OFF in SHOW VARIABLES.
+//! Most have no effect and are only stored, so that a client reads back what it set. Those that would change the
+//! meaning of statements are either honoured (`time_zone`) or rejected (some `sql_mode` values). Values are stored as
+//! `SELECT @@name` shows them: booleans are 1 and 0 there, and ON and OFF in SHOW VARIABLES.
 
 use crate::exec::session::Session;
 use coffer_fe_cluster::config::Config;
@@ -14,22 +14,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What clients are told our version is; drivers choose their ways by its number.
+/// The version reported to clients. Drivers choose features by its MySQL version number.
 pub const SERVER_VERSION: &str = concat!("8.0.33-Coffer-", env!("CARGO_PKG_VERSION"));
-/// For people.
+/// Human-readable version string.
 pub const VERSION_COMMENT: &str = concat!("Coffer version ", env!("CARGO_PKG_VERSION"));
 
-/// Whether reads see everything that was acknowledged before them, or at once what this frontend has.
+/// Whether reads wait to see all acknowledged writes, or use this frontend's local state immediately.
 pub const CONSISTENT_READS: &str = "enable_strong_consistency_read";
 
 /// Whether SHOW CREATE TABLE uses the syntax and types of MySQL.
 pub const MYSQL_DEFINITIONS: &str = "show_create_table_as_mysql";
 
-/// Seconds that a query may take.
+/// Query timeout in seconds.
 pub const QUERY_TIMEOUT: &str = "query_timeout";
-/// Milliseconds that it may.
+/// Query timeout in milliseconds.
 pub const MAX_EXECUTION_TIME: &str = "max_execution_time";
-/// Modes of `sql_mode` in which texts would mean something else than they do here.
+/// `sql_mode` values that would change how statements are interpreted, and so are rejected.
 const OTHER_MEANINGS: [&str; 11] = [
     "ANSI",
     "ANSI_QUOTES",
@@ -48,17 +48,16 @@ const OTHER_MEANINGS: [&str; 11] = [
 enum Kind {
     /// ON or OFF.
     Switch,
-    /// A whole number.
+    /// An integer.
     Number,
-    /// Anything.
     Text,
-    /// Not to be set.
+    /// Read-only.
     Fixed,
 }
 
 use Kind::{Fixed, Number, Switch, Text};
 
-/// Name, kind, default.
+/// The system variables as (name, kind, default), sorted by name.
 const KNOWN: &[(&str, Kind, &str)] = &[
     ("auto_increment_increment", Number, "1"),
     ("auto_increment_offset", Number, "1"),
@@ -158,7 +157,7 @@ const KNOWN: &[(&str, Kind, &str)] = &[
     ("wait_timeout", Number, "28800"),
 ];
 
-/// Those that are what this process is.
+/// The variables that describe this process, such as its host name and TLS support.
 pub fn of_process(config: &Config, tls: bool) -> BTreeMap<&'static str, String> {
     let ssl = if tls { "YES" } else { "DISABLED" };
     let idle = config.wait_timeout_s.to_string();
@@ -173,18 +172,17 @@ pub fn of_process(config: &Config, tls: bool) -> BTreeMap<&'static str, String> 
     ])
 }
 
-/// Those that SET NAMES sets.
+/// The variables that SET NAMES sets.
 const NAMES: [&str; 3] = ["character_set_client", "character_set_connection", "character_set_results"];
-/// The most that `wait_timeout` can be: a year.
+/// Maximum `wait_timeout`: one year.
 const MAX_WAIT_TIMEOUT_S: u64 = 31_536_000;
-/// Longest value of a variable, bytes.
 const MAX_VALUE_BYTES: usize = 16 << 10;
 
 fn find(name: &str) -> Option<&'static (&'static str, Kind, &'static str)> {
     KNOWN.binary_search_by(|(known, _, _)| (*known).cmp(name)).ok().map(|at| &KNOWN[at])
 }
 
-/// SET: all assignments or, at the first that is wrong, those before it.
+/// SET. Applies the assignments in order and stops at the first invalid one.
 pub fn set(session: &mut Session, assignments: &[(String, String)]) -> Result<()> {
     for (name, value) in assignments {
         let name = name.to_ascii_lowercase();
@@ -197,7 +195,7 @@ pub fn set(session: &mut Session, assignments: &[(String, String)]) -> Result<()
     Ok(())
 }
 
-/// Warnings for the assignments of a successful [`set`] that are remembered but not followed.
+/// Warnings for the assignments of a successful [`set`] that are stored but have no effect.
 pub(super) fn warnings(session: &Session, assignments: &[(String, String)]) -> Vec<String> {
     let warning = |(name, _): &(String, String)| match name.to_ascii_lowercase().as_str() {
         "names" | "character_set" | "charset" => charset_warning(&value_of(session, "character_set_results")?),
@@ -212,7 +210,7 @@ pub(super) fn warnings(session: &Session, assignments: &[(String, String)]) -> V
     warnings
 }
 
-/// Text is never converted, which is right for UTF-8 and for the values that ask for no conversion.
+/// A warning for character sets that would need conversion, because text is never converted from UTF-8.
 fn charset_warning(charset: &str) -> Option<String> {
     let unconverted = ["utf8mb4", "utf8mb3", "utf8", "binary", "null", ""];
     (!unconverted.iter().any(|known| known.eq_ignore_ascii_case(charset))).then(|| {
@@ -238,7 +236,7 @@ fn set_names(session: &mut Session, charset: &str) -> Result<()> {
     Ok(())
 }
 
-/// `ISOLATION LEVEL x` and `READ ONLY`: every statement is a transaction of its own whatever is set.
+/// SET TRANSACTION `ISOLATION LEVEL x` or `READ ONLY`. It has no effect: each statement is its own transaction.
 fn set_transaction(session: &mut Session, text: &str) {
     let text = text.to_ascii_uppercase();
     if let Some(level) = text.split("LEVEL").nth(1) {
@@ -269,7 +267,7 @@ fn set_one(session: &mut Session, name: String, value: &str) -> Result<()> {
     keep(session, name, value)
 }
 
-/// What would be remembered but not done is refused.
+/// Rejects values that would change the meaning of statements but cannot be honoured.
 fn check_meaning(name: &str, value: &str) -> Result<()> {
     match name {
         "time_zone" => zone(value).map(|_| ()),
@@ -315,7 +313,7 @@ fn checked(name: &str, kind: Kind, value: &str) -> Result<String> {
     }
 }
 
-/// A value that names another variable stands for that one's value: tools save settings and put them back.
+/// Resolves a value that refers to another variable. Tools use this to save and restore settings.
 fn resolve(session: &Session, value: &str) -> String {
     let text = value.trim();
     if let Some(system) = text.strip_prefix("@@") {
@@ -334,7 +332,7 @@ fn value_of(session: &Session, name: &str) -> Option<String> {
     set.cloned().or_else(|| find(name).map(|(_, _, default)| (*default).to_owned()))
 }
 
-/// Every variable as `SELECT @@name` shows it, those of the user with an `@` before the name.
+/// All variables as `SELECT @@name` shows them. User variables have an `@` prefix.
 pub fn effective(session: &Session) -> Arc<BTreeMap<String, String>> {
     let mut all: BTreeMap<String, String> =
         KNOWN.iter().map(|(name, _, default)| ((*name).to_owned(), (*default).to_owned())).collect();
@@ -343,8 +341,7 @@ pub fn effective(session: &Session) -> Arc<BTreeMap<String, String>> {
     Arc::new(all)
 }
 
-/// How long a query may take, and the variable that says so: seconds of `query_timeout`, milliseconds of
-/// `max_execution_time`; 0 is for ever.
+/// The shorter of `query_timeout` (s) and `max_execution_time` (ms), with its variable's name. 0 means no limit.
 pub fn time_limit(session: &Session) -> Option<(&'static str, Duration)> {
     let number =
         |name| value_of(session, name).and_then(|value| value.parse::<u64>().ok()).filter(|number| *number > 0);
@@ -353,7 +350,7 @@ pub fn time_limit(session: &Session) -> Option<(&'static str, Duration)> {
     seconds.into_iter().chain(millis).min_by_key(|(_, after)| *after)
 }
 
-/// How long the client may say nothing: seconds of `wait_timeout`, where the session has set it.
+/// The idle timeout, if the session has set `wait_timeout`.
 pub fn idle_limit(session: &Session) -> Option<Duration> {
     let seconds = session.variables.get("wait_timeout")?.parse::<u64>().ok()?;
     Some(Duration::from_secs(seconds.clamp(1, MAX_WAIT_TIMEOUT_S)))
@@ -374,7 +371,7 @@ pub fn shown(session: &Session) -> Vec<(String, String)> {
     KNOWN.iter().map(show).collect()
 }
 
-/// Whether a warning should be given: transactions are not what the client may think.
+/// Whether the client turned autocommit off. This merits a warning, because statements still commit at once.
 pub fn autocommit_is_off(session: &Session) -> bool {
     session.variables.get("autocommit").is_some_and(|value| value == "0")
 }

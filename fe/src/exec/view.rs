@@ -20,7 +20,7 @@ use coffer_proto::ids::TableId;
 use coffer_stdx::time::now_ms;
 use coffer_table::Column;
 
-/// The number MySQL has for lists of columns that differ in length.
+/// MySQL error number for a view whose column list and query differ in length.
 const WRONG_LIST: u16 = 1353;
 
 /// CREATE [OR REPLACE] VIEW.
@@ -65,7 +65,7 @@ pub(super) async fn create(context: &Context, session: &Session, create: &Create
     }
 }
 
-/// Names as given, else as the query has them.
+/// The view's columns, named by its column list if given and otherwise by the query.
 fn columns(create: &CreateView, described: &Described) -> Result<Vec<Column>> {
     let mut columns = described.columns.clone();
     if !create.columns.is_empty() {
@@ -92,7 +92,6 @@ fn not_a_view(database: &str, name: &str) -> Error {
         .numbered(number::NOT_OF_THAT_KIND)
 }
 
-/// DROP VIEW.
 pub(super) async fn drop(context: &Context, session: &Session, name: &ObjectName, if_exists: bool) -> Result<Answer> {
     let found = context.meta.view(|state| {
         let database = state.database_or_current(name.database.as_deref(), session.database.as_deref())?;
@@ -115,7 +114,7 @@ pub(super) async fn drop(context: &Context, session: &Session, name: &ObjectName
     }
 }
 
-/// A statement that makes the view again.
+/// The CREATE VIEW statement that recreates `view`.
 pub(super) fn statement(view: &View) -> String {
     coffer_ddl::create_view(&view.name, &view.columns, &view.comment, &view.query)
 }
@@ -126,7 +125,6 @@ fn create_row(view: &View) -> [String; 4] {
     [view.name.clone(), statement(view), "utf8mb4".to_owned(), "utf8mb4_0900_bin".to_owned()]
 }
 
-/// SHOW CREATE VIEW.
 pub(super) fn show_create(state: &State, name: &ObjectName, current: Option<&str>) -> Result<RowSet> {
     let database = state.database_or_current(name.database.as_deref(), current)?;
     let view = match database.view(&name.name) {
@@ -153,7 +151,6 @@ pub(super) fn show_of(state: &State, rights: &Rights<'_>, name: &ObjectName, cur
     Ok(set)
 }
 
-/// SHOW VIEWS.
 pub(super) fn show_all(
     state: &State,
     rights: &Rights<'_>,

@@ -1,4 +1,4 @@
-//! SHOW PROCESSLIST and KILL: each frontend has connections of its own, and is asked for them.
+//! SHOW PROCESSLIST and KILL across frontends, each of which knows only its own connections.
 
 use super::remote;
 use crate::exec::{self, Answer, Context, Session};
@@ -7,7 +7,7 @@ use coffer_fe_raft::NodeId;
 use coffer_fe_sql::ast::Statement;
 use futures::future::join_all;
 
-/// The connections of all frontends together, or the end of one of them wherever it is.
+/// Lists the connections of all frontends, or kills a connection on whichever frontend has it.
 pub(super) async fn run(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
     match exec::execute(context, session, statement).await {
         Ok(Answer::Rows(mut set)) => {
@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, session: &mut Session, text: &str, st
 
 type Answers = Vec<(String, Result<Answer>)>;
 
-/// All others at once.
+/// Sends the statement to all other frontends concurrently.
 async fn ask(context: &Context, session: &Session, text: &str) -> Answers {
     let own = context.meta.node_id();
     let others: Vec<(NodeId, String)> = context.meta.view(|state| {
@@ -46,13 +46,13 @@ async fn ask(context: &Context, session: &Session, text: &str) -> Answers {
     join_all(asked).await
 }
 
-/// The answer of the one that knows the connection; else that nobody does, and who was not heard.
+/// The reply of the frontend that has the connection. Otherwise `unknown`, naming the frontends that did not reply.
 fn settle(unknown: Error, answers: Answers) -> Result<Answer> {
     let mut silent = Vec::new();
     for (address, answer) in answers {
         match answer {
             Err(error) if error.number() == number::UNKNOWN_THREAD => {}
-            // Whatever else goes wrong there, an earlier build that knows no such question for instance, says nothing of it.
+            // Any other error, such as from an older version without this call, counts as no reply.
             Err(error) if error.number() != number::KILL_DENIED => silent.push(address),
             known => return known,
         }

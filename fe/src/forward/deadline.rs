@@ -1,35 +1,32 @@
-//! How long a statement waits for leaders: one bound for all its waits and tries. Pure.
+//! A statement's time budget for waiting on leaders, shared by all its retries. No I/O.
 
 use coffer_fe_meta::limits;
 use std::time::Duration;
 
-/// How long it takes at most until a leader is known to be lost. A statement that ran at a leader that was lost may have
-/// waited so long for nothing; before that it ran, which may take any time.
+/// Maximum time to detect a lost leader. Only this much of a failed attempt counts as waiting; the rest was execution,
+/// which has no limit.
 const NOTICED_WITHIN: Duration = Duration::from_secs(5);
 
-/// What is left of it.
+/// The time that a statement may still wait for a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Patience {
     left: Duration,
 }
 
 impl Patience {
-    /// Of a statement that begins.
     pub(super) fn new() -> Patience {
         Patience { left: limits::LEADER_WAIT }
     }
 
-    /// How long it may still wait.
     pub(super) fn left(self) -> Duration {
         self.left
     }
 
-    /// It waited so long.
     pub(super) fn waited(&mut self, time: Duration) {
         self.left = self.left.saturating_sub(time);
     }
 
-    /// It was with a leader for so long that was lost then.
+    /// Deducts an attempt that ran for `time` on a leader that was then lost.
     pub(super) fn lost(&mut self, time: Duration) {
         self.waited(time.min(NOTICED_WITHIN));
     }
@@ -49,7 +46,7 @@ mod tests {
         assert_eq!(patience.left(), limits::LEADER_WAIT - 2 * second);
         patience.lost(3_600 * second);
         assert_eq!(patience.left(), limits::LEADER_WAIT - 2 * second - NOTICED_WITHIN);
-        // However often leaders come and go.
+        // The total stays bounded however often the leader changes.
         (0..10).for_each(|_| patience.lost(3_600 * second));
         assert_eq!(patience.left(), Duration::ZERO);
         patience.waited(second);

@@ -1,4 +1,4 @@
-//! A statement at the leader, whoever sent it.
+//! Runs a statement on the leader, whether received directly or forwarded.
 
 use super::Tried;
 use crate::exec::{self, Answer, Context, Session};
@@ -9,11 +9,11 @@ use coffer_fe_sql::ast::Statement;
 use coffer_proto::ids::BackendId;
 use std::time::Duration;
 
-/// How long the first statements of a new leader wait until its backends answered.
+/// How long a new leader's first statements wait for the backends to report.
 const ACQUAINTED_WITHIN: Duration = Duration::from_secs(2);
 
-/// Run it under its request id, up to date with everything acknowledged; what was done before is answered, not done again.
-/// It waits no longer than `wait` until this frontend is up to date.
+/// Runs a statement under its request id, after a read barrier that may take up to `wait`. A request that was already
+/// applied returns its recorded result.
 pub(super) async fn run(
     context: &Context,
     session: &mut Session,
@@ -42,7 +42,7 @@ fn answer(outcome: Outcome) -> Result<Answer> {
     outcome.into_result().map(|_| Answer::ok())
 }
 
-/// What a proposal says that lost its leader or its time.
+/// Classifies a result: a NotLeader error means that the outcome is unknown.
 fn end(answer: Result<Answer>) -> Tried {
     match answer {
         Err(error) if error.kind() == ErrorKind::NotLeader => Tried::Lost(error),

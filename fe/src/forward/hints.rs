@@ -1,5 +1,5 @@
-//! A frontend that follows asks the leader which backends live, so that it can redirect loads and choose replicas well.
-//! It is a hint: whoever acts on it finds out.
+//! A follower polls the leader for the live backends, to redirect loads and choose replicas. The list is only a hint
+//! and may be stale.
 
 use crate::exec::Context;
 use coffer_fe_meta::limits;
@@ -10,12 +10,11 @@ use coffer_stdx::Result;
 use coffer_stdx::shutdown::Shutdown;
 use std::time::Duration;
 
-/// Between questions.
 const ASK_EVERY: Duration = Duration::from_millis(1_000);
-/// Before the first answer of a leader.
+/// Retry interval until a leader has replied.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
 
-/// Ask again and again while another frontend leads, until shutdown.
+/// Polls the leader while this frontend is a follower, until shutdown.
 pub async fn follow(context: Context, shutdown: Shutdown) {
     let token = shutdown.token();
     let asking = async {

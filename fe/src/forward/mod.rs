@@ -1,12 +1,12 @@
-//! Any frontend takes any statement: here it is decided where one runs, and it is brought there and back.
+//! Routes statements, so that any frontend can accept any statement.
 //!
-//! What only looks at the catalog runs here after a barrier ([`coffer_fe_raft::Meta::barrier`]), or at once when the session
-//! is content with what this frontend has. What changes something, or needs what only the leader knows, runs at the leader,
-//! with the session of the client ([`remote`]; the leader's side is [`service`]). When the leader is lost meanwhile, the
-//! statement is sent again to the next one under the same request id, so that it takes effect once ([`coffer_fe_raft::Request`]).
-//! Without a leader a statement waits a bounded time, the same for all its tries together (`deadline`).
+//! Catalog reads run locally after a barrier ([`coffer_fe_raft::Meta::barrier`]), or immediately if the session allows
+//! stale reads. Writes, and statements that need leader-only state, run on the leader with the client's session
+//! ([`remote`]; the leader's side is [`service`]). If the leader is lost, the statement is resent to the next one under
+//! the same request id, so it takes effect once ([`coffer_fe_raft::Request`]). The total wait for a leader is bounded
+//! across all retries (`deadline`).
 //!
-//! Nothing is durable here. A crash of this frontend in the middle leaves the statement done or not done at the leader.
+//! Nothing here is durable. If this frontend crashes, the leader has either applied the statement or not.
 //!
 //! Modules, bottom to top: `deadline`, `route` | `here`, `remote` | `connections` | this file, `service`, `hints`.
 
@@ -31,20 +31,20 @@ use deadline::Patience;
 use route::Place;
 use tokio::time::Instant;
 
-/// What operators know, and look for.
+/// The error text that operators already know and search for.
 const NOT_READY: &str = "Node catalog is not ready, please wait for a while.";
 
-/// How one try to run a statement at the leader ended.
+/// Outcome of one attempt to run a statement on the leader.
 enum Tried {
-    /// With an answer.
+    /// The leader returned a result.
     Answered(Result<Answer>),
-    /// Before it was begun.
+    /// The statement did not start.
     NotBegun(Error),
-    /// With the loss of the leader; it may have taken effect.
+    /// The leader was lost, so the statement may have taken effect.
     Lost(Error),
 }
 
-/// Run a statement; `text` is what it was parsed from.
+/// Routes and runs a statement; `text` is its source.
 pub async fn run(context: &Context, session: &mut Session, text: &str, statement: Statement) -> Result<Answer> {
     match route::of(&statement) {
         Place::Here => exec::execute(context, session, statement).await,
@@ -67,7 +67,7 @@ pub async fn run(context: &Context, session: &mut Session, text: &str, statement
         }
         Place::Leader => {
             let answer = at_leader(context, session, text, statement).await?;
-            // A session that reads without a barrier sees at least what it did itself.
+            // Catch up now, so that a session that reads without a barrier still sees its own writes.
             if !route::wants_newest(session)
                 && let Err(error) = context.meta.barrier().await
             {
@@ -82,8 +82,8 @@ async fn catch_up(context: &Context, session: &Session) -> Result<()> {
     if route::wants_newest(session) { context.meta.barrier().await } else { Ok(()) }
 }
 
-/// The columns that the answer to a statement will have; none when it has no rows. What is not a query tells its columns only
-/// when it runs; so it does, unless it changes something.
+/// The result columns of a statement; empty if it returns no rows. Statements other than queries are run to find out,
+/// unless they write.
 pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Result<Vec<Column>> {
     let statement = exec::query::parse(text).await?;
     if let Statement::Query(query) = &statement {
@@ -110,12 +110,13 @@ pub async fn columns(context: &Context, session: &mut Session, text: &str) -> Re
     }
 }
 
-/// USE as a command of the protocol.
+/// USE, sent as a protocol command.
 pub async fn use_database(context: &Context, session: &mut Session, name: &str) -> Result<()> {
     run(context, session, "", Statement::Session(SessionStatement::Use(name.to_owned()))).await.map(drop)
 }
 
-/// A statement is checked where it was taken. The right that is missing may be one that this frontend has not heard of yet.
+/// Checks privileges on the receiving frontend. A denial is rechecked after a barrier, in case a grant has not
+/// replicated yet.
 async fn allowed(context: &Context, session: &Session, statement: &Statement, patience: &mut Patience) -> Result<()> {
     if privilege::check(context, session, statement).is_ok() {
         return Ok(());
@@ -130,7 +131,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
     let mut patience = Patience::new();
     allowed(context, session, &statement, &mut patience).await?;
     let repeatable = route::is_repeatable(&statement);
-    // The same statement again after an unclear end is the same request, whatever was looked at in between.
+    // Repeating a statement whose outcome is unknown reuses its request id, even after intervening reads.
     let changes = route::changes(&statement);
     let earlier = if changes { session.given_again(text) } else { None };
     let is_unclear = earlier.is_some();
@@ -139,8 +140,9 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
         let (text, database) = (text.to_owned(), session.database.clone());
         session.unclear = Some(Unclear { text, database, request: request.clone() });
     };
-    // It stays so until there is an answer: KILL may end this run at any moment. One that KILL ends in its first run is done
-    // anew when it is given again: nobody was told otherwise, and a second DELETE has to find what came since.
+    // Keep the request id until there is a result, because KILL may end this attempt at any time. A statement killed on
+    // its first attempt gets a new id when repeated: the client was not told that a retry is deduplicated, and a second
+    // DELETE must see newer rows.
     if is_unclear {
         remember(session);
     }
@@ -180,7 +182,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
             }
             return Err(match lost {
                 Some(error) => unclear(&error, true),
-                // It may have been done when it was given the first time.
+                // The first submission may have taken effect.
                 None if is_unclear => unclear(&error, true),
                 None => nobody(&error),
             });
@@ -191,7 +193,7 @@ async fn at_leader(context: &Context, session: &mut Session, text: &str, stateme
 }
 
 fn nobody(error: &Error) -> Error {
-    // Who waited for a read barrier says the same already.
+    // A read barrier's error already says that there is no leader.
     if error.reason() == Some(Reason::NoLeader) {
         return Error::unavailable(format!("{}; the statement was not begun", error.message()));
     }

@@ -1,7 +1,6 @@
-//! A statement sent to the leader, and its answer.
+//! Sends a statement to the leader and reads the reply.
 //!
-//! The wait for the answer ends when another frontend leads, and when the leader answers nothing any more: one that is frozen
-//! or cut off gives none.
+//! The wait ends when the leader changes or stops responding, because a frozen or partitioned leader never replies.
 
 use super::Tried;
 use crate::exec::{Answer, Context, Done, RowSet, Session};
@@ -18,7 +17,7 @@ use std::time::Duration;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-/// Send it to frontend `id` at `address`, where it may wait so long until that one is up to date.
+/// Sends the statement to frontend `id` at `address`, where it may wait up to `wait` for the read barrier.
 pub(super) async fn run(
     context: &Context,
     session: &mut Session,
@@ -35,7 +34,7 @@ pub(super) async fn run(
     let answer = async {
         match client.forward(message).await {
             Ok(replies) => read(replies.into_inner(), (&peer, &mut session.database)).await,
-            // Nothing was connected, so nothing was sent.
+            // The connection failed, so nothing was sent.
             Err(status) if is_refused(&status) => Tried::NotBegun(from_status(&status, &peer)),
             Err(status) => failed(from_status(&status, &peer)),
         }
@@ -46,7 +45,7 @@ pub(super) async fn run(
     }
 }
 
-/// Ask frontend `id` at `address` a statement about its connections.
+/// Runs SHOW PROCESSLIST or KILL on frontend `id` at `address`.
 pub(super) async fn connections(
     context: &Context,
     session: &Session,
@@ -104,7 +103,7 @@ fn failed(error: Error) -> Tried {
     }
 }
 
-/// Wait until `id` is not the leader known here, or gives no answers; [`super::follow`] asks it all the time.
+/// Waits until `id` is no longer the known leader or stops responding. [`super::follow`] polls it continuously.
 async fn lost(context: &Context, peers: &Peers, (id, address): (NodeId, &str)) -> &'static str {
     while matches!(context.meta.leader(), Leader::At(now, _) if now == id) {
         if peers.silent(address) >= limits::LEADER_SILENT {

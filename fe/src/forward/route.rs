@@ -1,4 +1,4 @@
-//! Where each statement runs. Pure.
+//! Decides where each statement runs. No I/O.
 
 use crate::exec::Session;
 use crate::exec::settings::are_own;
@@ -8,24 +8,23 @@ use coffer_fe_sql::ast::{
     RepositoryStatement, SessionStatement, Statement, TableStatement, ViewStatement,
 };
 
-/// Where a statement runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
-    /// Here: it looks at this process alone.
+    /// Locally: the statement concerns only this process.
     Here,
-    /// At every frontend: each has connections of its own.
+    /// On every frontend, because each has its own connections.
     Connections,
-    /// Here, with what the leader adds: there are values that only that one uses.
+    /// Locally, merged with the leader's values for leader-only options.
     HereAndLeader,
-    /// Here, up to date with the cluster: it reads the catalog.
+    /// Locally after a read barrier: the statement reads the catalog.
     Reader,
-    /// At the leader: it changes something, or shows what only the leader knows.
+    /// On the leader: the statement writes, or reads leader-only state.
     Leader,
 }
 
 pub(super) fn of(statement: &Statement) -> Place {
     match statement {
-        // What names no table needs no catalog: drivers ask for variables before anything else.
+        // A query without tables needs no catalog. Drivers send these first, to read variables.
         Statement::Query(sql) if !sql.to_ascii_uppercase().contains("FROM") => Place::Here,
         Statement::Query(_) => Place::Reader,
         Statement::Insert(_) | Statement::Delete(_) | Statement::Rewrite(_) => Place::Leader,
@@ -97,7 +96,7 @@ fn of_cluster(statement: &ClusterStatement) -> Place {
         ClusterStatement::SetFrontendConfig { options, .. } if are_own(options) => Place::Here,
         ClusterStatement::SetFrontendConfig { .. } => Place::Leader,
         ClusterStatement::NodeConfig(_) => Place::Reader,
-        // Asks every frontend itself, and must work without a leader.
+        // Queries every frontend directly, and must work without a leader.
         ClusterStatement::ShowFrontends => Place::Here,
         ClusterStatement::ShowFrontendConfig { .. } => Place::HereAndLeader,
     }
@@ -186,18 +185,18 @@ fn of_view(statement: &ViewStatement) -> Place {
     }
 }
 
-/// Whether a second run under the same request id does what the first did or nothing. Statements that change only a repository,
-/// such as PRUNE and ALTER SNAPSHOT, are idempotent.
+/// Whether rerunning the statement under the same request id is safe. Statements that change only a repository, such as
+/// PRUNE and ALTER SNAPSHOT, are idempotent.
 pub(super) fn is_repeatable(statement: &Statement) -> bool {
     !matches!(statement, Statement::Insert(_) | Statement::Rewrite(_))
 }
 
-/// Whether it changes something, or may; of those that run at the leader.
+/// Whether a statement that runs on the leader may write.
 pub(super) fn changes(statement: &Statement) -> bool {
     !statement.is_show()
 }
 
-/// Whether reads of this session wait until they see everything acknowledged before.
+/// Whether this session's reads wait to see all acknowledged writes.
 pub(super) fn wants_newest(session: &Session) -> bool {
     session.variables.get(CONSISTENT_READS).is_none_or(|value| value != "0")
 }

@@ -1,4 +1,4 @@
-//! What the leader does for frontends that follow it.
+//! The leader's gRPC service for followers.
 
 use super::route::{self, Place};
 use super::{Tried, here};
@@ -18,7 +18,6 @@ use futures::{StreamExt, TryStreamExt};
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
-/// Rows in one message.
 const ROWS_AT_A_TIME: usize = 1_000;
 
 /// The service, ready to be added to a server.
@@ -34,7 +33,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// How it ended, and whether the session is in no database any more.
+    /// Runs a forwarded statement. Returns the outcome and whether the session lost its current database.
     async fn execute(&self, request: v1::ForwardRequest) -> (Tried, bool) {
         if self.context.meta.leader() != Leader::Here {
             return (Tried::NotBegun(Error::not_leader("this frontend does not lead")), false);
@@ -45,7 +44,7 @@ impl Service {
         };
         let mut session = session(&request);
         let had_database = session.database.is_some();
-        // Frontends of before do not say how long they wait.
+        // Older frontends do not send a wait time.
         let wait = match request.wait_ms {
             0 => limits::LEADER_WAIT,
             ms => Duration::from_millis(ms).min(limits::LEADER_WAIT),
@@ -55,7 +54,6 @@ impl Service {
     }
 }
 
-/// The session of the client, as the frontend has it that took the statement.
 fn session(request: &v1::ForwardRequest) -> Session {
     let mut session = Session::new(request.connection, &request.user, &request.host);
     session.database = request.database.clone();
@@ -85,7 +83,7 @@ fn rows(set: RowSet) -> Vec<Kind> {
     kinds
 }
 
-/// An answer as messages; rows of a query as text.
+/// Encodes a result as reply messages, with query rows as text.
 async fn replies((tried, left_database): (Tried, bool)) -> Vec<Kind> {
     match tried {
         Tried::NotBegun(error) => vec![told(&error, true)],

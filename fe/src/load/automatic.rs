@@ -19,7 +19,7 @@ use coffer_stdx::{Error, Result};
 use coffer_table::ListValue;
 use tonic::{Request, Response, Status};
 
-/// Partitions up to which loads add more.
+/// Loads create partitions only until the table has this many.
 const MAX_AUTO_PARTITIONS: usize = 4_096;
 
 /// The service, ready to be added to a server.
@@ -64,7 +64,7 @@ impl Loads {
         let v1::ReserveIdsRequest { transaction_id, count, above } = request;
         let write = Write::ReserveIds { transaction: TransactionId(transaction_id), count, above };
         match self.shared.meta.propose(Command::Write(write)).await? {
-            // Beyond the range only when no id was asked for.
+            // The value is out of range only if no ids were requested.
             Outcome::Created(first) => Ok(i64::try_from(first).unwrap_or(i64::MAX)),
             other => Err(Error::bug(format!("a reservation of ids answered {other:?}"))),
         }

@@ -1,8 +1,8 @@
-//! DELETE: a version without rows, under which older rows that match are gone.
+//! DELETE: a version without rows whose predicate hides matching older rows.
 //!
-//! A transaction as of a load that writes nothing: one entry commits it with its conditions and gives each partition its
-//! next version; backends are told with the publish, and it is visible when a majority has it. A crash before that entry
-//! leaves a transaction that its deadline aborts; after it the rows go, whatever fails.
+//! It runs as a load transaction that writes nothing. One log entry commits the conditions and gives each partition its
+//! next version. Backends get them with the publish, and the delete is visible once a majority has it. A crash before
+//! that entry leaves a transaction that times out; after it, the delete always completes.
 
 use super::{Begin, Loads};
 use coffer_fe_meta::catalog::table::FIRST_VERSION;
@@ -14,15 +14,15 @@ use coffer_stdx::{ErrorKind, Result};
 use coffer_table::Predicate;
 
 impl Loads {
-    /// Delete from these partitions; those that never took a row are left out. `seen`: which columns the conditions are
-    /// written for ([`coffer_table::Past::seen`]). The transaction, and whether it is visible already.
+    /// Deletes from these partitions, skipping those that were never loaded. `seen` identifies the columns that the
+    /// conditions refer to ([`coffer_table::Past::seen`]). Returns the transaction and whether it is already visible.
     pub async fn delete(
         &self,
         begin: &Begin,
         partitions: &[PartitionId],
         (predicate, seen): (Predicate, (u32, u64)),
     ) -> Result<(TransactionId, bool)> {
-        // A statement that lost its leader behind this entry goes on with the same transaction.
+        // If the leader is lost after this entry, the retried statement continues with the same transaction.
         let plan = ahead(self.begin(begin)).await?;
         let (id, table) = (TransactionId(plan.transaction_id), plan.table_id);
         let touched = self.shared.meta.view(|state| {
@@ -37,7 +37,7 @@ impl Loads {
             Ok(_) => Ok((id, self.visible(id).await?)),
             Err(error) if matches!(error.kind(), ErrorKind::Timeout | ErrorKind::NotLeader) => Err(error),
             Err(error) => {
-                // Committed or aborted before: abort refuses the one and repeats the other; the first error counts.
+                // Report the original error. Abort is harmless if the transaction has already committed or aborted.
                 let _ = self.abort(id, error.message()).await;
                 Err(error)
             }

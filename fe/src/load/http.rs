@@ -1,9 +1,9 @@
-//! Stream load asks here first and is sent on to a backend: `PUT /api/{db}/{table}/_stream_load` answers 307 with the
-//! address of a living backend, in turn, and so do `_stream_load_2pc`, which ends loads of two phases. The body is never read; a client that sends `Expect: 100-continue` never sends
-//! it here.
+//! Redirects stream loads to a backend. `PUT /api/{db}/{table}/_stream_load` and `_stream_load_2pc`, which ends a
+//! two-phase load, return 307 with a live backend, chosen round-robin. The body is never read, so a client that sends
+//! `Expect: 100-continue` does not send it here.
 //!
-//! As in the classic system the credentials of the request are repeated in the address, because clients drop the
-//! Authorization header when they follow a redirect to another host.
+//! As in Doris and StarRocks, the credentials are repeated in the URL, because clients drop the Authorization header
+//! when they follow a redirect to another host.
 
 use super::Loads;
 use super::ledger::{Begun, statement};
@@ -31,7 +31,7 @@ pub fn routes(loads: Loads) -> Router {
         .with_state(loads)
 }
 
-/// The second half of a two-phase load names a transaction; whether its table may be loaded into is looked at there.
+/// Redirects the commit or abort of a two-phase load. The LOAD privilege is checked once the transaction is found.
 async fn redirect_end(
     State(loads): State<Loads>,
     ConnectInfo(client): ConnectInfo<SocketAddr>,
@@ -104,28 +104,27 @@ fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)
 }
 
-/// Percent-encoded, except for the bytes to `keep`.
+/// Percent-encodes `text`, except for the bytes that `keep` accepts.
 fn escaped(text: &str, keep: fn(u8) -> bool) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         if keep(byte) {
             out.push(char::from(byte));
         } else {
-            // Writing to a String cannot fail.
             let _ = write!(out, "%{byte:02X}");
         }
     }
     out
 }
 
-/// 401, with what the client should do.
+/// A 401 response that asks for Basic authentication.
 pub fn unauthorized(error: &Error) -> Response {
     let mut response = failed(StatusCode::UNAUTHORIZED, error);
     response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"coffer\""));
     response
 }
 
-/// The answer of a load that failed, as clients read it.
+/// A failed load's response, in the JSON format that clients expect.
 fn failed(code: StatusCode, error: &Error) -> Response {
     let body = serde_json::json!({ "Status": "Fail", "Message": error.message() });
     (code, [(CONTENT_TYPE, "application/json")], body.to_string()).into_response()

@@ -1,13 +1,12 @@
-//! Labels of loads: what they may look like.
+//! Validation of load labels.
 
 use coffer_fe_sql::names::ANY_SCRIPT;
 use coffer_stdx::{Error, Result};
 use coffer_table::name::is_name_char;
 
-/// Longest label, characters.
 const MAX_CHARS: usize = 128;
 
-/// Whether a label is well-formed: 1 to 128 of letters and digits of any script, `-`, `_`, `:` and `.`.
+/// Checks that a label has 1 to 128 characters: letters and digits of any script, `-`, `_`, `:` and `.`.
 pub(crate) fn check(label: &str) -> Result<()> {
     let allowed = |character: char| is_name_char(character) || ":.".contains(character);
     if (1..=MAX_CHARS).contains(&label.chars().count()) && label.chars().all(allowed) {

@@ -1,4 +1,4 @@
-//! Loads that reach a frontend which does not lead are passed on to the one that does, once.
+//! A follower forwards load calls to the leader, at most one hop.
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_raft::{Leader, Meta};
@@ -9,12 +9,12 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Extensions, Request};
 
-/// How long the leader may take, when who asked did not say.
+/// Timeout for a forwarded call whose caller set none.
 const LEADER_WITHIN: Duration = Duration::from_secs(60);
-/// Marks what was passed on.
+/// Metadata key that marks a forwarded request.
 const PASSED_ON: &str = "coffer-passed-on";
 
-/// The leader's service, when this frontend does not lead.
+/// A client for the leader, or `None` if this frontend is the leader.
 pub(super) fn leader<T>(meta: &Meta, request: &Request<T>) -> Result<Option<FrontendClient<Channel>>> {
     let address = match meta.leader() {
         Leader::Here => return Ok(None),
@@ -29,7 +29,7 @@ pub(super) fn leader<T>(meta: &Meta, request: &Request<T>) -> Result<Option<Fron
     Ok(Some(client))
 }
 
-/// The request as it is passed on.
+/// Marks a request as forwarded and gives it a default timeout.
 pub(super) fn marked<T>(request: Request<T>) -> Request<T> {
     let (metadata, _, message) = request.into_parts();
     let mut marked = Request::from_parts(metadata, Extensions::default(), message);

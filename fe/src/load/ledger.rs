@@ -1,7 +1,7 @@
-//! Who loads what, from the begin of a stream load to its end, so that the audit log has one line for each with its outcome.
+//! Tracks stream loads from begin to end, so that the audit log gets one line per load with its outcome.
 //!
-//! Backends say only the number of a transaction when a load ends. The names are in memory: of a load that began under an
-//! earlier leader the line has its number alone.
+//! Backends send only the transaction id when a load ends. The other details are kept in memory, so a load begun under
+//! an earlier leader is logged with its id alone.
 
 use super::Loads;
 use crate::audit::Record;
@@ -10,27 +10,27 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// Loads that are remembered, the ended ones among them included.
+/// Maximum loads tracked, including ended ones.
 const MAX_LOADS: usize = 16_384;
 
-/// A stream load, as its first call names it.
+/// Details of a stream load, from its begin call.
 #[derive(Debug, Clone)]
 pub(super) struct Begun {
     pub(super) user: String,
     pub(super) host: String,
     pub(super) database: String,
-    /// Without a secret: table and label.
+    /// The audit text: table and label, with no secrets.
     pub(super) statement: String,
     pub(super) since: Instant,
 }
 
-/// How the audit log writes a load down. A client may leave the label to the backend.
+/// The audit text for a load. The label is empty if the client leaves it to the backend.
 pub(super) fn statement(database: &str, table: &str, label: &str) -> String {
     let label = if label.is_empty() { String::new() } else { format!(" LABEL {label}") };
     format!("STREAM LOAD INTO {database}.{table}{label}")
 }
 
-/// By number of the transaction; none when its end is written.
+/// Loads by transaction id. An entry becomes `None` once its end is logged.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     loads: Mutex<BTreeMap<u64, Option<Begun>>>,
@@ -45,7 +45,8 @@ impl Ledger {
         loads.insert(transaction, Some(load));
     }
 
-    /// The load that ends, once: its end may be told again when an answer was lost. The inner `None`: nobody here saw its begin.
+    /// Marks a load as ended. Returns `None` if it already was, because a lost reply causes a retry, and `Some(None)`
+    /// if this frontend did not see it begin.
     fn end(&self, transaction: u64) -> Option<Option<Begun>> {
         let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
         match loads.get_mut(&transaction) {
@@ -66,7 +67,7 @@ impl Ledger {
 }
 
 impl Loads {
-    /// A stream load begins under this number, or is refused.
+    /// Records the start of a stream load, or logs its rejection.
     pub(super) fn note_begin(&self, load: Begun, begun: Result<u64, &Error>) {
         match begun {
             Ok(transaction) => self.shared.ledger.open(transaction, load),
@@ -74,7 +75,7 @@ impl Loads {
         }
     }
 
-    /// It ended; `rows` were loaded.
+    /// Logs the end of a stream load that loaded `rows` rows.
     pub(super) fn note_end(&self, transaction: u64, rows: u64, error: Option<&Error>) {
         let Some(load) = self.shared.ledger.end(transaction) else { return };
         let unknown = || Begun {
@@ -87,7 +88,7 @@ impl Loads {
         self.note(&load.unwrap_or_else(unknown), rows, error);
     }
 
-    /// The leader gave up waiting for a transaction, whoever began it.
+    /// Logs a transaction that the leader aborted, if it is a tracked stream load.
     pub(super) fn note_late(&self, transaction: u64, error: &Error) {
         if self.shared.ledger.knows(transaction) {
             self.note_end(transaction, 0, Some(error));

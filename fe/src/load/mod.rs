@@ -1,21 +1,22 @@
-//! Loads: transactions from begin to visible.
+//! Load transactions, from begin to visible.
 //!
-//! Who loads (a backend on behalf of an HTTP client, INSERT in this process) begins a transaction, writes rows to backends
-//! itself, and finishes. Finishing commits through Raft when a majority of replicas of every touched tablet has its rows
-//! ([`quorum`]); from then on the load will become visible whatever fails. The publisher of the leader tells all backends
-//! ([`publisher`], [`publication`]) and makes the load visible when a majority of every tablet has its new version.
+//! A coordinator (a backend for an HTTP client, or INSERT in this process) begins a transaction, writes rows to
+//! backends and finishes. Finishing commits through Raft if a majority of the replicas of every touched tablet has the
+//! rows ([`quorum`]); from then on the load becomes visible despite any failure. The leader publishes it to all
+//! backends ([`publisher`], [`publication`]) and makes it visible once a majority of every tablet's replicas has the
+//! new version.
 //!
-//! What a crash leaves: before the commit, staged rows on backends, which are discarded when the leader aborts the load
-//! ([`orphans`]). After it, a committed transaction that the next leader publishes. A backend that was away is told when it
-//! registers: staged rows are published or discarded, versions it missed are published in order. A replica that never got the
-//! rows of a load does not advance past it; it answers no reads of later versions until it is repaired
+//! A crash before the commit leaves staged rows, which are discarded when the leader aborts the load ([`orphans`]). A
+//! crash after it leaves a committed transaction, which the next leader publishes. When a backend registers after an
+//! outage, its staged rows are published or discarded, and missed versions are published in order. A replica that never
+//! received a load's rows does not advance past it, and serves no later versions until it is repaired
 //! ([`coffer_fe_cluster::replica::repair`]).
 //!
-//! A two-phase load stops after its first half: precommitted, its rows durable where a commit needs them, until the client
-//! says commit or abort ([`two_phase`]) or its time is over.
+//! A two-phase load stays precommitted, with its rows durable on a majority, until the client commits or aborts it
+//! ([`two_phase`]) or it times out.
 //!
-//! Modules, bottom to top: `quorum`, `label`, `leader_forwarding`, `ledger`, `orphans` | `publication` | this file | `delete`,
-//! `rewrite`, `automatic`, `two_phase`, `broker`, `publisher`, `service`, `http`.
+//! Modules, bottom to top: `quorum`, `label`, `leader_forwarding`, `ledger`, `orphans` | `publication` | this file |
+//! `delete`, `rewrite`, `automatic`, `two_phase`, `broker`, `publisher`, `service`, `http`.
 
 pub mod automatic;
 pub(crate) mod broker;
@@ -65,26 +66,25 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Longest timeout a load may name, seconds.
 const MAX_TIMEOUT_S: u64 = 259_200;
 const MAX_REQUEST_ID_BYTES: usize = 64;
 /// How long a backend may take to accept a connection before the next one is tried.
 const DOOR_LIMIT: Duration = Duration::from_secs(1);
 
-/// What somebody wants to load.
+/// A request to begin a load.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Begin {
-    /// Database, by name.
+    /// Database name.
     pub database: String,
-    /// Table, by name.
+    /// Table name.
     pub table: String,
-    /// Label.
+    /// The load's label.
     pub label: String,
-    /// Seconds until it must have committed; 0: as configured.
+    /// Seconds within which the load must commit; 0 uses the configured default.
     pub timeout_s: u32,
 }
 
-/// Transactions of loads; cloned freely.
+/// Handle to the load transaction manager. Cheap to clone.
 #[derive(Clone)]
 pub struct Loads {
     shared: Arc<Shared>,
@@ -97,7 +97,7 @@ struct Shared {
     login: Login,
     audit: Audit,
     shutdown: Shutdown,
-    /// The turn of backends in redirects and INSERTs.
+    /// Round-robin counter that picks the backend for redirects and INSERTs.
     turn: AtomicUsize,
     /// Replica moves, which delay loads and change where they are published.
     replicas: Replicas,
@@ -105,15 +105,15 @@ struct Shared {
     ledger: Ledger,
     /// The transactions of the INSERT statements and Broker Load jobs that run here.
     inserts: Active,
-    /// Open loads that were begun here without a request id. Their callers do not report them in heartbeats.
+    /// Open loads begun here without a request id. Their coordinators do not report them in heartbeats.
     unreported: Mutex<BTreeSet<TransactionId>>,
     /// Held while a load creates partitions, so that two loads do not propose the same one.
     adding_partitions: tokio::sync::Mutex<()>,
-    /// One for each Broker Load job that may run.
+    /// Permits that limit concurrent Broker Load jobs.
     broker_slots: tokio::sync::Semaphore,
 }
 
-/// Start the publisher and the drain of leaving and lost backends; ends with `shutdown`.
+/// Starts the publisher and the task that drains decommissioned and lost backends. Both stop at `shutdown`.
 pub fn start(
     meta: Meta,
     backends: Backends,
@@ -156,17 +156,16 @@ impl Loads {
         Loads { shared: Arc::new(shared) }
     }
 
-    /// The replicated state.
     fn meta(&self) -> &Meta {
         &self.shared.meta
     }
 
-    /// Wait until users and tables here are up to date with the cluster.
+    /// Waits for a read barrier, so that users and tables are up to date.
     pub async fn newest(&self) -> Result<()> {
         self.shared.meta.barrier().await
     }
 
-    /// Who loads, checked for the right to load into a table.
+    /// Authenticates a user and checks the LOAD privilege on the table.
     pub async fn check_login(
         &self,
         (user, password, host): (&str, &str, &str),
@@ -180,7 +179,7 @@ impl Loads {
         Ok(who)
     }
 
-    /// Open a transaction and say where its rows go.
+    /// Opens a transaction and returns the plan that says where to send its rows.
     pub async fn begin(&self, begin: &Begin) -> Result<v1::LoadPlan> {
         label::check(&begin.label)?;
         let name = ObjectName { database: Some(begin.database.clone()), name: begin.table.clone() };
@@ -194,7 +193,7 @@ impl Loads {
         let now_ms = now_ms();
         let deadline_ms = now_ms + timeout_s * 1_000;
         let command = Command::BeginTransaction { label: begin.label.clone(), db, table, now_ms, deadline_ms };
-        // The stored form of a refusal has no reason code.
+        // A rejection stored in the replicated state has no reason code, so add it here.
         let begun = meta.propose(command).await.map_err(|error| match error.kind() {
             ErrorKind::AlreadyExists => error.with_reason(meta.view(|state| label_reason(state, db, &begin.label))),
             _ => error,
@@ -206,7 +205,7 @@ impl Loads {
         Ok(v1::LoadPlan { timeout_s: timeout_s as u32, ..self.plan_of(id)? })
     }
 
-    /// The timeout of a load that asks for this one; 0 asks for the configured one.
+    /// The effective timeout for a requested one; 0 selects the configured default.
     fn timeout_s(&self, asked: u32) -> u64 {
         match u64::from(asked) {
             0 => self.shared.config.load_timeout_s.get(),
@@ -214,7 +213,7 @@ impl Loads {
         }
     }
 
-    /// Where the rows of a transaction go now.
+    /// The current load plan of a transaction.
     fn plan_of(&self, id: TransactionId) -> Result<v1::LoadPlan> {
         let addresses = self.shared.backends.addresses();
         let mut plan = self.shared.meta.view(|state| {
@@ -237,7 +236,7 @@ impl Loads {
         }
     }
 
-    /// The loads in PREPARE that need a coordinator, and what the coordinators claim.
+    /// The loads in PREPARE that need a coordinator, and the loads that coordinators report.
     fn claims(&self) -> (Vec<TransactionId>, Claims) {
         let shared = &self.shared;
         // Locked before the state is read, so that a load begun meanwhile is not forgotten.
@@ -260,8 +259,9 @@ impl Loads {
         self.shared.inserts.enter(id.0)
     }
 
-    /// Commit when a majority of every touched tablet has its rows, then wait a while for the load to become visible.
-    /// False: it is committed and will become visible later, or, of two phases, precommitted. An error other than a transient one ends the transaction.
+    /// Commits if a majority of every touched tablet's replicas has the rows, then waits briefly for visibility.
+    /// Returns false if the load is committed but not yet visible, or only precommitted. A non-transient error aborts
+    /// the transaction.
     pub async fn finish(&self, request: &v1::FinishLoadRequest) -> Result<bool> {
         let id = TransactionId(request.transaction_id);
         let committed = match request.two_phase {
@@ -273,7 +273,7 @@ impl Loads {
             Ok(()) => self.visible(id).await,
             Err(error) if error.kind() == ErrorKind::Timeout || error.kind() == ErrorKind::NotLeader => Err(error),
             Err(error) => {
-                // Committed or aborted before: abort refuses the one and repeats the other; the first error counts.
+                // Report the original error. Abort is harmless if the transaction has already committed or aborted.
                 let _ = self.abort(id, error.message()).await;
                 Err(error)
             }
@@ -293,12 +293,12 @@ impl Loads {
         self.shared.meta.propose(command).await.map(|_| ())
     }
 
-    /// What a commit would say.
+    /// Checks the write quorum and computes the contents of the commit.
     fn decide(&self, id: TransactionId, request: &v1::FinishLoadRequest) -> Result<Verdict> {
         self.shared.meta.view(|state| {
             let transaction = state.transactions.get(&id).ok_or_else(|| unknown(id))?;
             if transaction.state != TransactionState::Prepared {
-                // Asked again after a lost answer; `apply` tells the rest.
+                // A retry after a lost reply. `apply` determines the result.
                 return Ok(Verdict::default());
             }
             let (_, table) = state.table_by_id(transaction.db, transaction.table).ok_or_else(|| table_dropped(id))?;
@@ -332,7 +332,7 @@ impl Loads {
         tokio::time::timeout(limit, wait).await.unwrap_or(Ok(false))
     }
 
-    /// Give a transaction up and have its rows discarded.
+    /// Aborts a transaction and discards its staged rows.
     pub async fn abort(&self, id: TransactionId, reason: &str) -> Result<()> {
         let command = Command::AbortTransaction { transaction: id, reason: reason.to_owned(), now_ms: now_ms() };
         self.shared.meta.propose(command).await?;
@@ -358,10 +358,10 @@ impl Loads {
         });
     }
 
-    /// Tell a backend to forget staged rows, in the background. One that is away says when it registers that it has them.
+    /// Tells a backend, in the background, to discard staged rows. An offline one reports them when it re-registers.
     fn discard(&self, backend: BackendId, ids: Vec<TransactionId>) {
         let Some(first) = ids.first() else { return };
-        // An id of its own each time: rows may arrive after an earlier discard of the same load was done.
+        // Use a new task id each time, because rows may arrive after an earlier discard of the same load.
         let task = format!("discard/{first}/{}", self.shared.backends.unique());
         let backends = self.shared.backends.clone();
         let work = v1::DiscardLoads { transaction_ids: ids.iter().map(|id| id.0).collect() };
@@ -372,8 +372,8 @@ impl Loads {
         });
     }
 
-    /// A backend to send rows to, in turn, whose `door` (host:port) takes connections now. A backend that just died counts
-    /// as alive until its heartbeat is missed; nobody is sent there. Unavailable if none is left.
+    /// Picks a backend round-robin whose address, selected by `door`, accepts connections now. The probe skips a
+    /// backend that has died but not yet missed its heartbeat. Fails with Unavailable if none responds.
     pub async fn next_backend(&self, door: fn(&v1::BackendAddress) -> &str) -> Result<v1::BackendAddress> {
         let mut addresses = self.shared.backends.addresses();
         addresses.retain(|address| self.shared.backends.alive(BackendId(address.backend_id)));
@@ -386,15 +386,14 @@ impl Loads {
     }
 }
 
-/// The first of these whose `door` takes connections.
+/// The first backend whose address, selected by `door`, accepts connections.
 async fn first_open(
     addresses: Vec<v1::BackendAddress>,
     door: fn(&v1::BackendAddress) -> &str,
 ) -> Result<v1::BackendAddress> {
     let mut refused = Vec::new();
     for address in addresses {
-        // Nothing but an answer tells a client that is sent there whether it will get one: the kernel takes connections for a
-        // process that hangs, too.
+        // On the HTTP port, wait for a response: the kernel accepts connections even for a hung process.
         let web = door(&address).as_ptr() == address.http.as_ptr();
         match timeout(DOOR_LIMIT, knock(door(&address), web)).await {
             Ok(Ok(())) => return Ok(address),
@@ -405,7 +404,7 @@ async fn first_open(
     Err(Error::unavailable(format!("no backend takes connections ({}); see SHOW BACKENDS", refused.join("; "))))
 }
 
-/// Connect, and at the HTTP port wait for the first byte of an answer; with TLS that is one, too.
+/// Connects and, if `web`, waits for the first response byte. A TLS port's error reply counts too.
 async fn knock(address: &str, web: bool) -> std::io::Result<()> {
     let mut door = TcpStream::connect(address).await?;
     if web {
@@ -427,7 +426,7 @@ fn holders(table: &Table) -> BTreeSet<BackendId> {
     table.tablets().flat_map(|(_, tablet)| tablet.replicas.iter().copied()).collect()
 }
 
-/// Where the rows of a table go; transaction and timeout are filled in by the caller.
+/// Builds the load plan of a table. The caller fills in the transaction and timeout.
 fn plan(state: &State, (db, table): (DbId, TableId), addresses: Vec<v1::BackendAddress>) -> Option<v1::LoadPlan> {
     let (_, table) = state.table_by_id(db, table)?;
     let holders = holders(table);
@@ -447,7 +446,7 @@ fn plan(state: &State, (db, table): (DbId, TableId), addresses: Vec<v1::BackendA
     })
 }
 
-/// Leave out the addresses of dead backends where a majority is left: waiting for them would take longer than the load.
+/// Omits dead backends from the plan if every tablet keeps a majority, so that the load does not wait for them.
 fn spare_dead(plan: &mut v1::LoadPlan, alive: impl Fn(u64) -> bool) {
     let lives = |tablet: &v1::TabletReplicas| tablet.backend_ids.iter().filter(|backend| alive(**backend)).count();
     if plan.tablets.iter().all(|tablet| lives(tablet) >= quorum::majority(tablet.backend_ids.len())) {

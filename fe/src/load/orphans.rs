@@ -1,38 +1,38 @@
-//! Finds loads in PREPARE that nobody coordinates. Pure.
+//! Finds loads in PREPARE that have no coordinator. No I/O.
 //!
 //! A load is orphaned when its backend or the leader running its INSERT dies, or when a failover loses the reply to its
-//! begin or its abort. It would hold its label, and delay cutovers and replica moves, until its timeout. If a coordinator
-//! turns up after the abort, its commit fails and the client gets an error.
+//! begin or its abort. It would hold its label, and delay cutovers and replica moves, until its timeout. If a
+//! coordinator turns up after the abort, its commit fails and the client gets an error.
 
 use coffer_fe_cluster::backends::Coordinated;
 use coffer_proto::ids::TransactionId;
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
-/// How long a load may go unclaimed, on top of the heartbeat timeout, while every backend reports its loads.
+/// How long, beyond the heartbeat timeout, a load may have no known coordinator while all backends report.
 const GRACE: Duration = Duration::from_secs(5);
-/// The same while a backend is unreachable, which may be its coordinator.
+/// The grace period while a backend is unreachable, because that backend may be the coordinator.
 const GRACE_WHILE_UNREACHABLE: Duration = Duration::from_secs(60);
 
-/// What is known about coordinators at one moment.
+/// Which loads the coordinators currently report as theirs.
 #[derive(Debug)]
 pub(super) struct Claims {
     /// The loads of this frontend's INSERT statements.
     pub(super) local: Vec<u64>,
     /// One entry for each backend of the cluster.
     pub(super) backends: Vec<Coordinated>,
-    /// No report of a reachable backend is older than this.
+    /// The maximum age of a reachable backend's report.
     pub(super) heartbeat_timeout: Duration,
 }
 
-/// Since when each load has been unclaimed.
+/// Tracks how long each load has had no known coordinator.
 #[derive(Debug, Default)]
 pub(super) struct Orphans {
     since: HashMap<TransactionId, Instant>,
 }
 
 impl Orphans {
-    /// Those of the `prepared` loads that have been unclaimed for long enough.
+    /// The `prepared` loads that have had no known coordinator for the whole grace period.
     pub(super) fn due(&mut self, prepared: Vec<TransactionId>, claims: Claims, now: Instant) -> Vec<TransactionId> {
         let mut claimed: HashSet<u64> = claims.local.into_iter().collect();
         let mut grace = GRACE;
@@ -57,7 +57,7 @@ impl Orphans {
 mod tests {
     use super::*;
 
-    /// Looks at load 1 once a second; the first second at which it is due.
+    /// Checks load 1 once per second and returns the first second at which it is due.
     fn due_at(claims_at: impl Fn(u64) -> (Vec<u64>, Coordinated)) -> Option<u64> {
         let (mut orphans, start) = (Orphans::default(), Instant::now());
         (0..600).find(|second| {

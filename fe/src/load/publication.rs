@@ -1,8 +1,8 @@
-//! What a committed load asks of backends, and which answers make it visible. Pure.
+//! Builds the publish tasks of a committed load and tracks the replies that make it visible. No I/O.
 //!
-//! A load is visible when every tablet of its partitions has its version on a majority of replicas. Loads of one table
-//! become visible in the order in which they were committed. What is in the recycle bin is told to publish like the rest, so
-//! that it can come back with all that was committed, but nobody waits for it.
+//! A load is visible when every tablet of its partitions has the new version on a majority of replicas. Loads of one
+//! table become visible in commit order. Objects in the recycle bin are published too, so that they can be recovered
+//! with all committed data, but visibility does not wait for them.
 
 use super::quorum::majority;
 use coffer_fe_backup::backup::boundaries;
@@ -17,8 +17,9 @@ use coffer_table::condition::Removal;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-/// Under this number no backend has rows. One that missed a load is told to publish it so: a replica that is copied up to the
-/// version or has no share in the rows agrees, and any other fails and is repaired, whatever part of the rows the backend kept.
+/// A transaction id under which no backend has rows. A backend that missed a load publishes this id instead, so any
+/// partial rows are ignored. A replica that already has the version, or got no share of the rows, succeeds; any other
+/// fails and is repaired.
 const NO_ROWS: TransactionId = TransactionId(0);
 
 /// One load, ready to be published.
@@ -27,14 +28,13 @@ pub(super) struct Publication {
     pub(super) id: TransactionId,
     pub(super) sequence: u64,
     pub(super) table: TableId,
-    /// Task per backend.
     pub(super) tasks: BTreeMap<BackendId, PublishVersion>,
-    /// Replicas of every tablet.
+    /// Each tablet's partition and replica count.
     replicas: BTreeMap<TabletId, (PartitionId, usize)>,
 }
 
 impl Publication {
-    /// From the record; partitions that are gone for good are left out. `None` when there is nothing to publish at all.
+    /// Builds the publication of a transaction, omitting erased partitions. `None` if there is nothing to publish.
     pub(super) fn new(state: &State, transaction: &Transaction) -> Option<Publication> {
         let versions = versions(transaction)?;
         let mut publication = Publication {
@@ -92,7 +92,6 @@ impl Publication {
     }
 }
 
-/// A table in the recycle bin.
 fn dropped_table(state: &State, table: TableId) -> Option<&Table> {
     match &state.bin.get(&table.0)?.what {
         Dropped::Table { table, .. } => Some(table),
@@ -100,7 +99,7 @@ fn dropped_table(state: &State, table: TableId) -> Option<&Table> {
     }
 }
 
-/// A partition in the recycle bin, whose table is elsewhere.
+/// A partition that is in the recycle bin without its table.
 fn dropped_partition(state: &State, partition: PartitionId) -> Option<&Partition> {
     match &state.bin.get(&partition.0)?.what {
         Dropped::Partition { partition, .. } => Some(partition),
@@ -115,10 +114,10 @@ fn versions(transaction: &Transaction) -> Option<&[(PartitionId, u64)]> {
     }
 }
 
-/// Loads that are committed and not visible, and who has published them.
+/// Tracks committed loads that are not yet visible, and which backends have published them.
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
-    /// In commit order.
+    /// Each table's pending loads, in commit order.
     tables: HashMap<TableId, BTreeMap<u64, Pending>>,
     places: HashMap<TransactionId, (TableId, u64)>,
 }
@@ -127,7 +126,7 @@ pub(super) struct Tracker {
 struct Pending {
     publication: Arc<Publication>,
     acks: HashMap<TabletId, BTreeSet<BackendId>>,
-    /// Tablets without a majority.
+    /// Tablets that a majority has not yet published.
     open: BTreeSet<TabletId>,
 }
 
@@ -144,7 +143,7 @@ impl Tracker {
         self.tables.entry(place.0).or_default().insert(place.1, pending);
     }
 
-    /// A backend has done its task, all but `failed`.
+    /// Records that a backend published all tablets of its task except `failed`.
     pub(super) fn acked(&mut self, id: TransactionId, backend: BackendId, failed: &HashSet<TabletId>) {
         let Some(pending) = self.pending(id) else { return };
         let Some(task) = pending.publication.tasks.get(&backend) else { return };
@@ -161,8 +160,7 @@ impl Tracker {
         }
     }
 
-    /// The first load of each table, when nothing is left to wait for. Partitions may be dropped while a load waits: those
-    /// that are in no table are waited for no more.
+    /// The oldest pending load of each table, if it can become visible. Ignores partitions dropped meanwhile.
     pub(super) fn ready(&self, exists: impl Fn(TableId, PartitionId) -> bool) -> Vec<TransactionId> {
         let firsts = self.tables.iter().filter_map(|(table, pending)| Some((*table, pending.values().next()?)));
         let is_ready = |(table, first): &(TableId, &Pending)| {
@@ -173,8 +171,8 @@ impl Tracker {
         firsts.filter(is_ready).map(|(_, first)| first.publication.id).collect()
     }
 
-    /// The loads that still wait, those of a table in commit order, and the backends that have not published all of one.
-    /// All of them: when what was in their way is gone, each would otherwise have to be waited for in its turn.
+    /// All waiting loads, in commit order per table, each with the backends that have not fully published it. Returning
+    /// all of them lets a single retry round clear the backlog.
     pub(super) fn waiting(&self) -> Vec<(Arc<Publication>, Vec<BackendId>)> {
         let open = self.tables.values().flat_map(BTreeMap::values).filter(|pending| !pending.open.is_empty());
         open.map(|pending| {
@@ -191,7 +189,7 @@ impl Tracker {
         .collect()
     }
 
-    /// It is visible, or gone.
+    /// Stops tracking a load that is visible or no longer exists.
     pub(super) fn remove(&mut self, id: TransactionId) {
         if let Some((table, sequence)) = self.places.remove(&id)
             && let Some(pending) = self.tables.get_mut(&table)
@@ -203,7 +201,6 @@ impl Tracker {
         }
     }
 
-    /// All loads tracked.
     pub(super) fn ids(&self) -> Vec<TransactionId> {
         self.places.keys().copied().collect()
     }
@@ -214,8 +211,8 @@ impl Tracker {
     }
 }
 
-/// Visible loads that a backend has not published, in commit order: what it reports is behind what is visible. A tablet
-/// it does not report is at the first version.
+/// The visible loads that a backend has not published according to its report, in commit order. An unreported tablet
+/// counts as being at the first version.
 pub(super) fn lagging(
     state: &State,
     backend: BackendId,
@@ -256,7 +253,7 @@ mod tests {
         HashSet::new()
     }
 
-    /// When nothing was dropped.
+    /// The ready loads, assuming that no partition was dropped.
     fn ready(tracker: &Tracker) -> Vec<TransactionId> {
         tracker.ready(|_, _| true)
     }
@@ -318,7 +315,7 @@ mod tests {
     #[test]
     fn loads_become_visible_in_commit_order() {
         let state = state(table(&[(1, &[10])], &[1]));
-        // The one committed first began last.
+        // The load that began last committed first.
         let mut tracker = tracked(&[committed(5, 9, &[(1, 3)]), committed(6, 8, &[(1, 2)])], &state);
         let waiting = |tracker: &Tracker| tracker.waiting().iter().map(|(load, _)| load.id.0).collect::<Vec<u64>>();
         assert_eq!(waiting(&tracker), [6, 5], "all that wait are asked for again, in their order");

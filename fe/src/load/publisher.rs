@@ -1,12 +1,12 @@
-//! Tells backends to publish committed loads, while this frontend leads.
+//! The leader's task that tells backends to publish committed loads.
 //!
-//! Driven by the replicated state: whenever entries were applied, loads that are newly committed are queued on the lane of
-//! every backend that holds replicas. A lane, one per table and backend, publishes one load at a time in commit order and
-//! keeps trying while its backend is away. Answers go into the [`Tracker`]; what it calls ready is made visible.
+//! After log entries are applied, newly committed loads are queued for every backend that holds replicas. Each queue (a
+//! lane, one per table and backend) publishes one load at a time in commit order, and retries while its backend is
+//! down. Replies go to the [`Tracker`], and the loads that it reports as ready are made visible.
 //!
-//! Nothing here is durable. A new leader finds committed loads in the state and starts again; repeating a publish that was
-//! done is harmless. Visible loads that a backend missed are found when it registers: from the staged loads it names, and
-//! shortly after from the versions it reports. Replicas that this does not help are copied from others ([`coffer_fe_cluster::replica::repair`]).
+//! Nothing here is durable. A new leader starts again from the committed loads in the state; publishing is idempotent.
+//! Visible loads that a backend missed are found when it registers: first from its staged loads, then from its reported
+//! versions. Replicas that still lag are copied from other backends ([`coffer_fe_cluster::replica::repair`]).
 
 use super::Loads;
 use super::orphans::Orphans;
@@ -30,29 +30,27 @@ use tokio::sync::{Mutex, broadcast};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Publish tasks at a time.
 const MAX_RUNNING: usize = 256;
-/// Of those, for one backend: one that hangs must not hold up the loads of the others.
+/// Maximum concurrent publish tasks per backend, so that a hung backend cannot block the others.
 const MAX_RUNNING_PER_BACKEND: usize = 32;
-/// Loads that wait for one backend and table; beyond, they are found again from what the backend reports.
+/// Maximum queued loads per lane. Further loads are rediscovered from the backend's report.
 const MAX_LANE: usize = 10_000;
-/// A backend that has not published a load after this long gives its place to others and is asked again.
+/// Timeout of a publish task, after which it frees its slot and is retried.
 const PUBLISH_WITHIN: Duration = Duration::from_secs(120);
-/// How often a load is tried on a backend that answers with errors.
+/// Maximum attempts to publish a load on a backend that returns errors.
 const MAX_TRIES: u32 = 3;
-/// Between tries.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// Between looks at deadlines, at loads that wait too long, and at what registered backends report.
+/// Interval between checks of deadlines, stalled loads and the reports of newly registered backends.
 const TICK: Duration = Duration::from_secs(5);
-/// From a repair to the loads that came after what was copied.
+/// Delay after a repair before publishing the loads that are newer than the copied version.
 const CATCH_UP_AFTER: Duration = Duration::from_millis(500);
 /// Ticks between sweeps of old labels.
 const PURGE_EVERY_TICKS: u64 = 120;
-/// Ticks between new tries of loads that no majority has published.
+/// Ticks between retries of loads that no majority has published.
 const WAITING_EVERY_TICKS: u64 = 4;
-/// Ticks between looks for replicas that need repair.
+/// Ticks between scans for replicas that need repair.
 const REPAIR_EVERY_TICKS: u64 = 2;
-/// Ticks from the registration of a backend to a look at its report.
+/// Ticks to wait after a backend registers before checking its report.
 const REPORT_TICKS: u64 = 2;
 
 /// Publish while this frontend leads, until `shutdown`.
@@ -65,17 +63,16 @@ pub(super) async fn run(loads: Loads, events: broadcast::Receiver<Event>, shutdo
 
 type LaneKey = (TableId, BackendId);
 
-/// Loads of one table on their way to one backend, in commit order.
+/// Queue of one table's loads to publish on one backend, in commit order.
 #[derive(Default)]
 struct Lane {
     queue: VecDeque<Arc<Publication>>,
     running: bool,
     tries: u32,
-    /// Not before.
+    /// Earliest time for the next attempt.
     after: Option<Instant>,
 }
 
-/// A publish task that ended.
 struct Ended {
     lane: LaneKey,
     publication: Arc<Publication>,
@@ -87,17 +84,17 @@ struct Publisher {
     tracker: Tracker,
     lanes: HashMap<LaneKey, Lane>,
     running: JoinSet<Ended>,
-    /// Changes of the state under way, by the transaction they are about.
+    /// Raft proposals in flight. Each returns its transaction id.
     proposals: JoinSet<TransactionId>,
     proposed: HashSet<TransactionId>,
-    /// Backends whose report is looked at in a tick to come.
+    /// Newly registered backends, with the tick at which to check their report.
     registered: HashMap<BackendId, u64>,
     repairs: Repairs,
     orphans: Orphans,
-    /// Backends with replicas that were repaired, and when they are told what came after.
+    /// Backends with repaired replicas, with the time at which to publish newer loads there.
     mended: HashMap<BackendId, Instant>,
     ticks: u64,
-    /// How often lost replicas were exchanged when it was last looked.
+    /// The count of lost-replica replacements at the last check.
     moved: u64,
 }
 
@@ -119,7 +116,7 @@ impl Publisher {
         }
     }
 
-    /// Until this frontend stops leading or stops. What runs then is cancelled.
+    /// Runs until leadership is lost or shutdown begins, then cancels the tasks in flight.
     async fn lead(mut self, events: &mut broadcast::Receiver<Event>) {
         let mut applied = self.loads.shared.meta.applied();
         let mut tick = tokio::time::interval(TICK);
@@ -144,11 +141,11 @@ impl Publisher {
         }
     }
 
-    /// Take up what was committed, drop what is over.
+    /// Starts tracking newly committed loads and drops finished ones.
     fn look(&mut self) {
         let moved = self.loads.shared.replicas.moved();
         if moved != std::mem::replace(&mut self.moved, moved) {
-            // Other backends hold the replicas now: all that waits is begun again, which repeats what was done.
+            // Replicas have moved, so restart all pending loads. Repeating a publish is harmless.
             self.tracker = Tracker::default();
         }
         let tracker = &mut self.tracker;
@@ -190,7 +187,7 @@ impl Publisher {
             return;
         }
         let later = lane.queue.iter().position(|queued| queued.sequence > publication.sequence);
-        // The first of a lane that runs stays first.
+        // Never insert ahead of a load whose task is running.
         let place = later.unwrap_or(lane.queue.len()).max(usize::from(lane.running));
         lane.queue.insert(place, Arc::clone(publication));
     }
@@ -278,14 +275,14 @@ impl Publisher {
         }
     }
 
-    /// Staged loads of a backend that registered: publish what is committed, discard what is not and will not be.
+    /// Resolves a newly registered backend's staged loads: publishes committed ones, discards aborted or unknown ones.
     fn settle(&mut self, backend: BackendId, staged: &[TransactionId]) {
         let (publish, discard) = self.loads.shared.meta.view(|state| {
             let (mut publish, mut discard) = (Vec::new(), Vec::new());
             for id in staged {
                 let found = state.transactions.get(id);
                 if found.is_some_and(|found| found.missed.contains(&backend)) {
-                    // A part of the rows of a load that went on without it.
+                    // The backend has only part of a load that committed without it.
                     discard.push(*id);
                     continue;
                 }
@@ -329,7 +326,7 @@ impl Publisher {
         }
     }
 
-    /// Abort loads past their deadline.
+    /// Aborts loads that are past their deadline.
     fn expire(&mut self) {
         let now_ms = now_ms();
         let late: Vec<TransactionId> = self.loads.shared.meta.view(|state| {
@@ -381,7 +378,7 @@ impl Publisher {
         }
     }
 
-    /// Ask again for committed loads that no majority has published: of this backend, or of all that lack them.
+    /// Retries the committed loads that no majority has published, on `only` or on all backends that lack them.
     fn retry_waiting(&mut self, only: Option<BackendId>) {
         let waiting = self.tracker.waiting();
         if let Some((first, lacking)) = waiting.first() {
@@ -394,7 +391,7 @@ impl Publisher {
         }
     }
 
-    /// A backend that is up has reported: publish there what it missed.
+    /// Publishes the loads that a live backend has missed according to its report.
     fn catch_up(&mut self, backend: BackendId) {
         let backends = &self.loads.shared.backends;
         if !backends.alive(backend) {
@@ -409,8 +406,8 @@ impl Publisher {
         self.retry_waiting(Some(backend));
     }
 
-    /// A replica is whole again up to some version: what came after that is told to it once more, and the next is copied.
-    /// Looking for what came after takes a while in a large catalog, so it is done once for all that end within a moment.
+    /// Handles a finished repair: schedules publishing of the newer loads and starts the next repair. Finding those
+    /// loads is slow in a large catalog, so repairs that end close together share one scan.
     fn repaired(&mut self, repaired: &Repaired) {
         if repaired.result.is_ok() {
             let due = Instant::now() + CATCH_UP_AFTER;
@@ -420,7 +417,7 @@ impl Publisher {
         self.loads.shared.meta.view(|state| self.repairs.begin(state, backends));
     }
 
-    /// Tell backends with replicas that are whole again what came after.
+    /// Runs the catch-ups that are due after repairs.
     fn follow_up(&mut self) {
         let now = Instant::now();
         let due: Vec<BackendId> = self.mended.extract_if(|_, due| *due <= now).map(|(backend, _)| backend).collect();
@@ -439,7 +436,7 @@ impl Publisher {
     }
 }
 
-/// The lanes that may start their next task: as many as fit, and of one backend no more than its share.
+/// The lanes that may start their next task, within the global and per-backend limits.
 fn due(lanes: &HashMap<LaneKey, Lane>, now: Instant) -> Vec<LaneKey> {
     let mut busy: HashMap<BackendId, usize> = HashMap::new();
     for ((_, backend), _) in lanes.iter().filter(|(_, lane)| lane.running) {
@@ -469,14 +466,14 @@ fn is_committed(state: &TransactionState) -> bool {
     matches!(state, TransactionState::Committed { .. })
 }
 
-/// What the end of a publish task means for its lane.
+/// Outcome of a publish task, as it affects the lane.
 #[derive(Debug, PartialEq)]
 enum Verdict {
-    /// Done but for these tablets, which will not do it however often they are told.
+    /// Published, except for these tablets, which failed permanently.
     Done(HashSet<TabletId>),
-    /// Something went wrong that may pass; these tablets are not done, or none is.
+    /// A possibly transient failure of these tablets, or of all if `None`.
     Faulty(Option<HashSet<TabletId>>, Error),
-    /// The backend was not reached.
+    /// The backend was unreachable.
     Away(Error),
 }
 
@@ -559,7 +556,7 @@ mod tests {
         assert_eq!(due(&many, now).len(), MAX_RUNNING);
     }
 
-    /// Wait until a transaction is in a state, while the publisher works.
+    /// Runs the publisher until the transaction reaches the `wanted` state.
     async fn until(loads: &Loads, plan: &v1::LoadPlan, wanted: &str) {
         let shutdown = Shutdown::new();
         let mut applied = loads.shared.meta.applied();

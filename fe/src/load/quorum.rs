@@ -1,7 +1,7 @@
-//! When a load may commit. Pure.
+//! The write quorum of a load. No I/O.
 //!
-//! Every tablet that got rows must have them durably on a majority of its replicas, floor(n/2) + 1. Tablets without rows
-//! need nothing. Replicas that miss rows are named, so that publishing never advances them past a gap.
+//! Every tablet that received rows must have them durably on a majority of its replicas, floor(n/2) + 1. Other tablets
+//! need nothing. Replicas that missed rows are recorded, so that publishing never advances them past a gap.
 
 use coffer_fe_meta::catalog::table::Table;
 use coffer_proto::ids::{BackendId, PartitionId, TabletId};
@@ -9,7 +9,7 @@ use coffer_proto::v1::TabletWritten;
 use coffer_stdx::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a commit says.
+/// The contents of a commit.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
     /// Partitions that got rows.
@@ -20,12 +20,11 @@ pub(super) struct Verdict {
     pub(super) missed: BTreeSet<BackendId>,
 }
 
-/// The replicas that make a majority.
 pub(super) fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// Look at what was written where.
+/// Checks the quorum of every written tablet.
 pub(super) fn decide(table: &Table, written: &[TabletWritten]) -> Result<Verdict> {
     let known: BTreeMap<TabletId, _> =
         table.tablets().map(|(partition, tablet)| (tablet.id, (partition, tablet))).collect();
@@ -55,7 +54,7 @@ pub(super) fn decide(table: &Table, written: &[TabletWritten]) -> Result<Verdict
         }
         partitions.insert(partition.id);
         verdict.tablets.insert(id);
-        // One that has rows of some tablets took the whole load: what is missing elsewhere was never sent to it.
+        // A backend that has rows for any tablet received the whole load, so only backends with none missed it.
         verdict.missed.extend(tablet.replicas.iter().filter(|replica| !having.contains(replica)));
     }
     verdict.partitions = partitions.into_iter().collect();

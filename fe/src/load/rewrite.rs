@@ -1,8 +1,8 @@
-//! Transactions that read a table and then replace some of its rows, and the one that creates its table.
+//! Rewrites: transactions that read a table and then replace some of its rows. Also CREATE TABLE AS SELECT.
 //!
-//! A rewrite is optimistic: its commit is refused if another load has committed to one of its partitions since they were read.
-//! A crash before the commit leaves staged rows, which the leader discards when it aborts the orphaned transaction. That abort
-//! also drops the table of CREATE TABLE AS SELECT.
+//! A rewrite is optimistic: its commit is refused if another load has committed to one of its partitions since they
+//! were read. A crash before the commit leaves staged rows, which the leader discards when it aborts the orphaned
+//! transaction. That abort also drops the table of CREATE TABLE AS SELECT.
 
 use super::{Loads, table_dropped, unknown};
 use coffer_fe_cluster::replica::Hold;
@@ -19,15 +19,15 @@ use coffer_table::Predicate;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a rewrite that holds its table waits for earlier loads to end.
+/// How long a rewrite that blocks new loads into its table waits for earlier loads to end.
 const DRAIN_LIMIT: Duration = Duration::from_secs(10);
 
 /// The older rows that a rewrite removes.
 #[derive(Debug)]
 pub(crate) enum Removed {
-    /// None: the new rows replace those with their keys.
+    /// No rows are removed explicitly; new rows replace those with the same keys.
     Nothing,
-    /// Those that match, in these partitions and in all that get rows.
+    /// The rows that match the predicate, in these partitions and in all that receive rows.
     Matching(Predicate, BTreeSet<PartitionId>),
     /// All rows of the table.
     Everything,
@@ -64,7 +64,7 @@ impl Loads {
                 && applied.changed().await.is_ok()
             {}
         };
-        // If they take longer, the commit finds out whether they were in the way.
+        // After a timeout, the commit detects any conflict with the earlier loads.
         let _ = tokio::time::timeout(DRAIN_LIMIT, drained).await;
         Ok(hold)
     }
@@ -77,7 +77,7 @@ impl Loads {
         })
     }
 
-    /// Commits a rewrite of the table as it was `read`. Answers whether it is already visible.
+    /// Commits a rewrite that is based on the table state `read`. Returns whether it is already visible.
     pub(crate) async fn finish_rewrite(
         &self,
         request: &v1::FinishLoadRequest,

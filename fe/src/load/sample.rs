@@ -1,4 +1,4 @@
-//! Tables and transactions for the tests of this folder.
+//! Sample tables and transactions for this module's tests.
 
 use coffer_fe_cluster::replica::fixtures::{DB, TABLE};
 use coffer_fe_meta::catalog::transaction::{Transaction, TransactionState};
@@ -6,7 +6,7 @@ use coffer_proto::ids::{PartitionId, TransactionId};
 
 pub(super) use coffer_fe_cluster::replica::fixtures::{state, table};
 
-/// A committed transaction with this id and place in the order, of the given partitions and versions.
+/// A committed transaction with this id, commit sequence number and partition versions.
 pub(super) fn committed(id: u64, sequence: u64, versions: &[(u64, u64)]) -> Transaction {
     let versions = versions.iter().map(|(partition, version)| (PartitionId(*partition), *version)).collect();
     Transaction {

@@ -29,7 +29,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// The second half of a two-phase load, for the audit log.
+    /// Writes the commit or abort of a two-phase load to the audit log.
     fn note_second_half(&self, request: &v1::EndLoadRequest, host: &str, (took, error): (Duration, Option<&Error>)) {
         let deed = if request.commit { "COMMIT" } else { "ABORT" };
         let which = match request.transaction_id {
@@ -98,7 +98,7 @@ impl Frontend for Service {
         let finished = self.loads.finish(&request).await;
         match &finished {
             Ok(_) => self.loads.note_end(request.transaction_id, request.rows, None),
-            // It is asked again.
+            // The backend will retry, so the load has not ended yet.
             Err(error) if error.kind().is_transient() => {}
             Err(error) => self.loads.note_end(request.transaction_id, 0, Some(error)),
         }

@@ -1,4 +1,4 @@
-//! Transactions against a state in memory, without backends.
+//! Tests of load transactions against in-memory state, without backends.
 
 use super::sample::table;
 use super::*;
@@ -27,7 +27,7 @@ pub(super) fn begin(label: &str) -> Begin {
     Begin { database: "d".to_owned(), table: "t".to_owned(), label: label.to_owned(), timeout_s: 0 }
 }
 
-/// All rows of the first tablet, on so many of its replicas.
+/// A finish request with all rows in the first tablet, written to `replicas` of its replicas.
 pub(super) fn finish(plan: &v1::LoadPlan, replicas: usize) -> FinishLoadRequest {
     let tablet = &plan.tablets[0];
     let written = TabletWritten {
@@ -157,7 +157,7 @@ async fn loads_need_a_login_and_the_right_to_load() {
     assert_eq!(check("root", "").await.unwrap().account.as_deref(), Some("root"));
     assert!(check("root", "x").await.unwrap_err().message().contains("using password: YES"));
     assert_eq!(check("nobody", "").await.unwrap_err().number(), 1045);
-    // As older versions wrote users.
+    // A user record in the format of older versions.
     let old = "{\"SetUser\":{\"name\":\"u\",\"user\":{\"sha1\":null,\"sha256\":null,\"admin\":false}}}";
     meta.propose(serde_json::from_str(old).unwrap()).await.unwrap();
     let error = check("u", "").await.unwrap_err();

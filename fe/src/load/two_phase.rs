@@ -1,10 +1,10 @@
-//! Two-phase loads: what `two_phase_commit` and `_stream_load_2pc` ask for.
+//! Two-phase loads, requested with `two_phase_commit` and ended with `_stream_load_2pc`.
 //!
-//! The first half ends as a commit does, with the rows durable on a majority of the replicas of each tablet, but gives no
-//! versions; what the commit needs is in the log. So a precommitted load survives every process, and its second half is one
-//! entry. Until then replicas of the table do not move; after `stream_load_default_precommit_timeout_second` the publisher
-//! aborts it. What its rows were for may be dropped, truncated or restored over meanwhile: then the commit is refused, and the
-//! load aborted.
+//! The first phase makes the rows durable on a majority of each tablet's replicas, as a commit does, but assigns no
+//! versions. It logs everything that the commit needs, so a precommitted load survives any restart and the second phase
+//! is one log entry. The table's replicas do not move meanwhile. The publisher aborts the load after
+//! `stream_load_default_precommit_timeout_second`. If its target is dropped, truncated or restored over, the commit is
+//! refused and the load is aborted.
 
 use super::Loads;
 use coffer_fe_meta::account::{Privilege, Who};
@@ -18,7 +18,7 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, ErrorKind, Result};
 
 impl Loads {
-    /// The first half.
+    /// The first phase: precommits the load.
     pub(super) async fn precommit(&self, id: TransactionId, request: &v1::FinishLoadRequest) -> Result<()> {
         let verdict = self.decide(id, request)?;
         let now_ms = now_ms();
@@ -35,7 +35,7 @@ impl Loads {
         self.shared.meta.propose(command).await.map(|_| ())
     }
 
-    /// The second half, on behalf of a user: commit, then wait a while for the load to become visible, or abort.
+    /// The second phase, on behalf of a user: aborts, or commits and waits briefly for visibility.
     pub(super) async fn end_precommitted(&self, who: &Who, request: &v1::EndLoadRequest) -> Result<TransactionId> {
         let meta = &self.shared.meta;
         let (id, done) = meta.view(|state| {
@@ -52,7 +52,7 @@ impl Loads {
             self.abort(id, "the client aborted it").await?;
             return Ok(id);
         }
-        // What the first half said counts.
+        // The empty fields are ignored; the values recorded by the precommit apply.
         let command = Command::CommitTransaction {
             transaction: id,
             partitions: Vec::new(),
@@ -65,7 +65,7 @@ impl Loads {
             Ok(_) => self.visible(id).await.map(|_| id),
             Err(error) => {
                 if error.kind() == ErrorKind::Conflict && meta.view(|state| is_lost(state, id)) {
-                    // The first error counts; if this fails, its deadline does it.
+                    // Report the original error. If this abort fails, the deadline aborts the load.
                     let _ = self.abort(id, error.message()).await;
                 }
                 Err(error)
@@ -74,7 +74,7 @@ impl Loads {
     }
 }
 
-/// The transaction, and its table's name; of one that is gone, the name that was given.
+/// Finds the transaction and its table's name. If the table was dropped, returns the name from the request.
 fn find<'a>(state: &'a State, request: &'a v1::EndLoadRequest) -> Result<(&'a Transaction, &'a str)> {
     let database = state.database(&request.database)?;
     let found = match request.transaction_id {
@@ -91,7 +91,7 @@ fn find<'a>(state: &'a State, request: &'a v1::EndLoadRequest) -> Result<(&'a Tr
     Ok((transaction, table))
 }
 
-/// Whether nothing is left to do; an error when it cannot be done. `again`: an earlier answer may have been lost.
+/// True if the commit or abort is already done; an error if it is impossible. `again` marks a retry after a lost reply.
 fn ready(transaction: &Transaction, commit: bool, again: bool) -> Result<bool> {
     let id = transaction.id;
     let already = |state: &str| {
@@ -114,7 +114,7 @@ fn ready(transaction: &Transaction, commit: bool, again: bool) -> Result<bool> {
     }
 }
 
-/// Whether something that the load was for is gone for good.
+/// Whether the table or a partition of a precommitted load no longer exists.
 fn is_lost(state: &State, id: TransactionId) -> bool {
     let Some(transaction) = state.transactions.get(&id) else { return false };
     let TransactionState::Precommitted { partitions, .. } = &transaction.state else { return false };

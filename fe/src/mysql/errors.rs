@@ -1,12 +1,12 @@
-//! Our errors as MySQL clients see them: number, SQL state, sentence. The one table.
+//! Maps Coffer errors to MySQL error numbers, SQL states and messages.
 
 use coffer_fe_meta::error::{Error, ErrorKind, number};
 use coffer_mysql::ServerError;
 
-/// Anything without a number of its own.
+/// The generic MySQL error number.
 const OTHER: u16 = 1105;
 
-/// The number of an error: its own, else the one of its kind.
+/// The MySQL number of an error: its explicit number, or the default for its kind.
 pub fn number_of(error: &Error) -> u16 {
     match (error.number(), error.kind()) {
         (0, ErrorKind::NotSupported) => 1235,
@@ -30,7 +30,7 @@ pub fn number_of(error: &Error) -> u16 {
     }
 }
 
-/// The SQL state that belongs to a number; drivers choose exception classes by it.
+/// The SQL state for an error number. Drivers choose exception classes by it.
 fn state_of(number: u16) -> [u8; 5] {
     *match number {
         1040 => b"08004",
@@ -52,20 +52,20 @@ fn state_of(number: u16) -> [u8; 5] {
     }
 }
 
-/// What the clients' libraries keep of a message, bytes.
+/// Message length at which client libraries truncate.
 const SHOWN_BYTES: usize = 511;
-/// Of these, for its beginning.
+/// Bytes kept from the start of a shortened message.
 const FIRST_BYTES: usize = 140;
 const GAP: &str = " ... ";
 
-/// An error for a client.
+/// Converts an error for a MySQL client.
 pub fn to_server_error(error: &Error) -> ServerError {
     let number = number_of(error);
     ServerError::new(number, state_of(number), shown(error.message()))
 }
 
-/// A long message without its middle: the command lines of MySQL and MariaDB cut off the end, where the cause stands and
-/// what to do. The audit log has all of it.
+/// Shortens a long message by removing its middle. The MySQL and MariaDB clients would cut off the end, which holds the
+/// cause and the remedy. The audit log has the full text.
 fn shown(message: &str) -> String {
     if message.len() <= SHOWN_BYTES {
         return message.to_owned();

@@ -1,4 +1,4 @@
-//! The MySQL protocol for operators and their tools: `coffer_mysql` speaks it, this folder ties it to [`crate::exec`].
+//! The MySQL listener. `coffer_mysql` implements the protocol, and this module connects it to [`crate::exec`].
 //!
 //! Modules, bottom to top: `unauthenticated`, `errors`, `reply` | `session` | `server`.
 

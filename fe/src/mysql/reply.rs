@@ -1,10 +1,9 @@
-//! Answers of statements as the protocol wants them, but for the rows of queries.
+//! Converts statement results to protocol replies, except for streamed query rows.
 
 use crate::exec;
 use crate::exec::RowSet;
 use coffer_mysql::{Column, ColumnType, Done, Reply, Value};
 
-/// A statement without rows.
 pub(super) fn done(done: exec::Done) -> Reply {
     Reply::Done(Done {
         affected: done.affected,
@@ -13,7 +12,7 @@ pub(super) fn done(done: exec::Done) -> Reply {
     })
 }
 
-/// The rows of SHOW.
+/// The reply for a SHOW statement.
 pub(super) fn rows(set: RowSet) -> Reply {
     let columns = set.columns.into_iter().map(|name| Column::new(name, ColumnType::VarString)).collect();
     let cell = |cell: Option<String>| cell.map_or(Value::Null, Value::Text);

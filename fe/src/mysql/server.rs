@@ -1,7 +1,7 @@
-//! Accept connections, know accounts, limit how many there are, and let them end in order.
+//! Accepts, authenticates and limits MySQL connections, and closes them gracefully at shutdown.
 //!
-//! Beyond `max_connections` a client is told so after its login. Those that have not logged in count apart ([`Arrivals`]), and
-//! are bounded as well, so that nobody can make the process grow or keep others out.
+//! A client beyond `max_connections` gets its error after logging in. Unauthenticated connections have their own limit
+//! ([`PendingLogins`]), so they can neither exhaust memory nor lock others out.
 
 use super::errors::to_server_error;
 use super::session::Conversation;
@@ -23,14 +23,14 @@ use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Connections that may be on their way out at a time.
+/// Extra connection permits for connections that are closing.
 const LEAVING: usize = 64;
-/// How long a login waits until this frontend is up to date.
+/// How long a login waits for the read barrier.
 const LOGIN_WAIT: Duration = Duration::from_secs(3);
-/// How long to wait when the system has no more sockets for us.
+/// Delay before retrying a failed accept, such as when out of sockets.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
-/// Bits of a connection's number that tell the frontend.
+/// High bits of a connection id that identify the frontend.
 const FRONTEND_BITS: u32 = 4;
 
 /// The MySQL server of this process.
@@ -42,7 +42,6 @@ pub struct Server {
     shutdown: Shutdown,
     numbers: Arc<AtomicU32>,
     arrivals: Arrivals,
-    /// What clients are told that this process is.
     fixed: Arc<BTreeMap<&'static str, String>>,
 }
 
@@ -69,7 +68,7 @@ impl Server {
         }
     }
 
-    /// Accept until the process stops; open connections end after the statement at hand.
+    /// Accepts connections until shutdown. Open connections close after their current statement.
     pub async fn run(self, listener: TcpListener) {
         let places = Arc::new(Semaphore::new(self.context.config.max_connections + MAX_ARRIVING + LEAVING));
         loop {
@@ -122,8 +121,8 @@ impl Server {
     }
 }
 
-/// The number of a frontend's n-th connection. Those of others, up to sixteen, have other numbers, so that a KILL that reaches another
-/// one than was meant, after a change of the address, ends nobody's.
+/// The id of a frontend's n-th connection. Ids are unique across up to sixteen frontends, so a KILL that reaches a
+/// different frontend after an address change cannot close the wrong connection.
 fn number(node_id: u64, accepted: u32) -> u32 {
     let frontend = u32::try_from(node_id.saturating_sub(1) % (1 << FRONTEND_BITS)).unwrap_or_default();
     (frontend << (u32::BITS - FRONTEND_BITS)) | (accepted & (u32::MAX >> FRONTEND_BITS))
@@ -133,7 +132,7 @@ fn late() -> Error {
     Error::unavailable("Node catalog is not ready, please wait for a while.")
 }
 
-/// Wait for a place first, then for a client.
+/// Acquires a connection permit, then accepts a client.
 async fn accept(
     listener: &TcpListener,
     places: &Arc<Semaphore>,
@@ -146,7 +145,7 @@ async fn accept(
 #[async_trait]
 impl Service for Server {
     async fn refresh(&self) -> Result<(), ServerError> {
-        // Passwords change like anything else. Without a leader those known here still let people in, to look around.
+        // Wait for current metadata. Without a leader, use the local copy, so that operators can still log in.
         let newest = tokio::time::timeout(LOGIN_WAIT, self.context.meta.barrier()).await;
         if self.context.meta.view(|state| state.cluster_id.is_empty())
             && let Err(error) = newest.unwrap_or_else(|_| Err(late()))

@@ -1,4 +1,4 @@
-//! One client's conversation: text in, answers out, with what SHOW WARNINGS, SHOW PROCESSLIST and KILL need.
+//! One MySQL connection: runs its statements and keeps the state for SHOW WARNINGS, SHOW PROCESSLIST and KILL.
 
 use super::errors::to_server_error;
 use super::reply;
@@ -21,24 +21,24 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
-/// A session of the protocol around one of ours.
+/// Adapts a [`Session`] to the protocol's session trait.
 pub(super) struct Conversation {
     context: Context,
     metrics: Metrics,
     session: Session,
     interrupt: Arc<Notify>,
-    /// Of the query at hand.
+    /// Deadline of the current query.
     limit: Limit,
-    /// Its number in the list of processes.
+    /// The current statement's number in the connection registry.
     number: u64,
-    /// A statement without an answer yet, and when it began: its client may leave meanwhile.
+    /// The unanswered statement and its start time, to audit it if the client disconnects.
     unanswered: Option<(String, Instant)>,
 }
 
-/// When a query must have sent its last row: the session's `query_timeout` or `max_execution_time`, whichever ends first.
+/// The deadline for a query's last row: the earlier of the session's `query_timeout` and `max_execution_time`.
 #[derive(Debug, Clone, Copy)]
 struct Limit {
-    /// Which it was.
+    /// Name of the variable that set the deadline.
     name: &'static str,
     after: Duration,
     end: Option<tokio::time::Instant>,
@@ -47,13 +47,12 @@ struct Limit {
 impl Limit {
     const NONE: Limit = Limit { name: "", after: Duration::ZERO, end: None };
 
-    /// From now on.
+    /// The deadline for a statement that starts now.
     fn begin(session: &Session) -> Limit {
         let Some((name, after)) = exec::variables::time_limit(session) else { return Limit::NONE };
         Limit { name, after, end: tokio::time::Instant::now().checked_add(after) }
     }
 
-    /// Wait for it.
     async fn over(self) {
         match self.end {
             Some(end) => tokio::time::sleep_until(end).await,
@@ -86,7 +85,7 @@ impl Conversation {
         self.context.processes.update(session.connection, &session.user, session.database.as_deref(), None);
     }
 
-    /// SHOW PROCESSLIST has this one now, and KILL finds it.
+    /// Registers the statement for SHOW PROCESSLIST and KILL.
     fn begin(&mut self, text: &str) {
         let session = &self.session;
         let (connection, user, database) = (session.connection, &session.user, session.database.as_deref());
@@ -94,7 +93,7 @@ impl Conversation {
     }
 
     async fn run(&mut self, text: &str) -> Result<Answer> {
-        // Before KILL can find it.
+        // Subscribe before registering the statement, so that no KILL is missed.
         let interrupted = Arc::clone(&self.interrupt).notified_owned();
         self.begin(text);
         let statement = match exec::query::parse(text).await {
@@ -117,26 +116,25 @@ impl Conversation {
         }
     }
 
-    /// The columns that a statement with so many parameters will answer with, as far as that can be told before it runs.
+    /// The result columns of a statement with `params` parameters, as far as they are known before it runs.
     async fn columns(&mut self, sql: &str, params: u16) -> std::result::Result<Vec<Column>, ServerError> {
-        // Nobody knows the values yet. NULL fits almost everywhere; LIMIT wants a number, and LIKE a text.
+        // Try placeholder values. NULL fits almost everywhere, but LIMIT needs a number and LIKE a string.
         for guess in [Value::Null, Value::Int(1), Value::text("1")] {
             let text = params::substitute(sql, &vec![guess; usize::from(params)])?;
             match forward::columns(&self.context, &mut self.session, &text).await {
                 Err(error) if params > 0 && !is_sure(error.kind()) => {}
-                // What is wrong is told when it runs.
+                // Ignore errors here; they are reported when the statement runs.
                 told => return Ok(told.unwrap_or_default()),
             }
         }
         Ok(Vec::new())
     }
 
-    /// Note in the audit log how a statement ended.
     fn note(&self, sql: &str, took: Duration, error: Option<&Error>, rows: u64) {
         note(&self.context, &self.session, (sql, took), (error, rows));
     }
 
-    /// The rows of a query, which KILL may end, and SHOW PROCESSLIST shows until the last.
+    /// Streams a query's rows. KILL can interrupt it, and SHOW PROCESSLIST lists it until the last row.
     fn watched(&self, query: QueryStream, sql: &str, begun: Instant) -> Reply {
         let columns = query.columns.clone();
         let busy = Busy {
@@ -146,7 +144,7 @@ impl Conversation {
             number: self.number,
             begun,
             rows: 0,
-            // Until the last row is out, the client may go.
+            // Counts as interrupted until the last row is sent, because the client may disconnect.
             error: Some(interrupted_error()),
         };
         let interrupted = Box::pin(Arc::clone(&self.interrupt).notified_owned());
@@ -158,7 +156,7 @@ impl Conversation {
     }
 }
 
-/// Whoever leaves before a query has its first row is in the audit log all the same.
+/// Audits a statement whose client disconnected before the first row.
 impl Drop for Conversation {
     fn drop(&mut self) {
         if let Some((sql, begun)) = self.unanswered.take() {
@@ -198,7 +196,7 @@ async fn next(mut watched: Watched) -> Option<(Batch, Option<Watched>)> {
     }
 }
 
-/// Dropped when the last row is out, or nobody wants more.
+/// Guard of a streaming query, dropped after the last row or when the client stops reading.
 struct Busy {
     context: Context,
     session: Session,
@@ -231,7 +229,7 @@ fn note(context: &Context, session: &Session, (sql, took): (&str, Duration), (er
     });
 }
 
-/// Whether an error comes back whatever the values are.
+/// Whether an error would occur with any parameter values.
 fn is_sure(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::Unavailable | ErrorKind::NotFound | ErrorKind::Denied | ErrorKind::Limit)
 }
@@ -286,7 +284,8 @@ impl coffer_mysql::Session for Conversation {
         exec::variables::idle_limit(&self.session)
     }
 
-    /// Drivers ask for a cursor only where there are columns, and some then misread an answer without one.
+    /// Reports the result columns too: drivers request a cursor only if there are columns, and some misread a result
+    /// without one.
     async fn prepare(&mut self, sql: &str) -> std::result::Result<Prepared, ServerError> {
         let params = params::count(sql)?;
         let (limit, interrupted) = (Limit::begin(&self.session), Arc::clone(&self.interrupt).notified_owned());

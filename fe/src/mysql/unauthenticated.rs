@@ -1,5 +1,6 @@
-//! Clients that have not logged in yet. They have places of their own, so that strangers take none from those who are in, and
-//! whoever holds the most of them gives one back when there is none left: silence from one address locks out nobody else.
+//! Limits the connections that have not logged in yet. They have their own slots, so they cannot displace authenticated
+//! ones. When the slots run out, the address with the most connections loses its oldest, so idle connections from one
+//! address cannot lock out others.
 
 use coffer_proto::door::{COMPLAIN_EVERY, origin};
 use std::collections::{BTreeMap, HashMap};
@@ -8,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Clients that may be logging in, or be told that there are too many, at a time.
+/// Maximum connections that are logging in or being rejected for the connection limit.
 pub(super) const MAX_ARRIVING: usize = 1_024;
 
-/// All of them; clones share them.
+/// The unauthenticated connections. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Arrivals {
     open: Arc<Mutex<Open>>,
@@ -19,10 +20,10 @@ pub(super) struct Arrivals {
 
 #[derive(Debug, Default)]
 struct Open {
-    /// By the order in which they came.
+    /// Connections in arrival order.
     clients: BTreeMap<u64, Arrival>,
     came: u64,
-    /// When it was last complained of too many.
+    /// When the limit warning was last logged.
     said: Option<Instant>,
 }
 
@@ -34,7 +35,7 @@ struct Arrival {
 }
 
 impl Arrivals {
-    /// A client came. The answer tells it to go: another one needs its place.
+    /// Registers a new connection. The returned token is cancelled if the connection is evicted.
     pub(super) fn came(&self, connection: u32, address: IpAddr) -> CancellationToken {
         let mut open = self.lock();
         if open.clients.len() >= MAX_ARRIVING
@@ -54,7 +55,7 @@ impl Arrivals {
         leave
     }
 
-    /// It is logged in, or gone.
+    /// Unregisters a connection that logged in or closed.
     pub(super) fn over(&self, connection: u32) {
         self.lock().clients.retain(|_, arrival| arrival.connection != connection);
     }
@@ -64,7 +65,7 @@ impl Arrivals {
     }
 }
 
-/// The one that is there for the longest time, of the origin that has the most.
+/// The oldest connection of the origin that has the most connections.
 fn longest_of_most(clients: &BTreeMap<u64, Arrival>) -> Option<u64> {
     let mut counts: HashMap<IpAddr, usize> = HashMap::new();
     for arrival in clients.values() {

@@ -1,8 +1,13 @@
-//! A service small enough to see through: it answers with what the protocol tests want to read back.
+//! A minimal service with canned replies for the protocol tests.
 //!
-//! `select forever` (no answer), `select slowly` (others get their turn first), `select types` (a row of every type, a row of NULLs), `select rows N`, `select big BYTES`, `boom` (an error),
-//! `idle MS` (the client may say nothing for so long),
-//! `select ...` (the text itself), anything else is done with one row affected.
+//! - `select forever` never replies.
+//! - `select slowly` yields to other tasks first.
+//! - `select types` returns a row of every type and a row of NULLs.
+//! - `select rows N` and `select big BYTES` return results of that size.
+//! - Any other `select ...` returns its own text.
+//! - `boom` returns an error.
+//! - `idle MS` sets the idle timeout.
+//! - Anything else succeeds with one row affected.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -100,7 +105,7 @@ fn single(name: &str, value: Value) -> Reply {
     Reply::rows(vec![Column::text(name)], vec![vec![value]])
 }
 
-/// Batches of at most 1000 rows.
+/// A result of `count` rows, in batches of at most 1000.
 fn rows(count: usize) -> Reply {
     let batches = (0..count).step_by(1000).map(move |start| {
         Ok((start..count.min(start + 1000))
@@ -139,7 +144,7 @@ fn types() -> Reply {
     Reply::rows(columns, vec![values, nulls])
 }
 
-/// Listen on a port of the system's choice (or `port`), serving for ever; the port.
+/// Serves in the background on `port`, or on a free port if it is 0. Returns the port.
 pub(crate) async fn listen(port: u16, plugin: Plugin) -> std::io::Result<u16> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await?;
     let port = listener.local_addr()?.port();

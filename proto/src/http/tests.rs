@@ -1,4 +1,4 @@
-//! What a client may do to an HTTP port: nothing that hurts others.
+//! Tests that malformed or oversized requests cannot disrupt an HTTP port.
 
 use super::*;
 use axum::routing::{get, put};
@@ -7,7 +7,7 @@ use proptest::test_runner::TestRunner;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long an answer may take on a slow machine.
+/// Timeout for a response, generous enough for a slow machine.
 const SOON: Duration = Duration::from_secs(60);
 
 struct Port {
@@ -26,8 +26,8 @@ async fn port() -> Port {
     Port { address, shutdown }
 }
 
-/// Everything that the server says until it closes. `ends`: the client says that this was all; a request that is not
-/// answered yet is then given up.
+/// Sends `bytes` and returns the server's output until it closes. With `ends` the client half-closes, which cancels any
+/// unanswered request.
 async fn say(address: SocketAddr, bytes: &[u8], ends: bool) -> String {
     let mut client = TcpStream::connect(address).await.unwrap();
     // The server may close before it has read everything.
@@ -76,7 +76,7 @@ const WORDS: [&str; 12] = [
     "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
 ];
 
-/// Bytes that look like requests, now and then.
+/// Random bytes that sometimes resemble HTTP requests.
 fn garbage() -> impl Strategy<Value = Vec<u8>> {
     let word = proptest::sample::select(WORDS.as_slice());
     let part =

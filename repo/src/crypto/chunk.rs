@@ -10,25 +10,25 @@ use coffer_store::ByteStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 
-/// How every chunk starts.
+/// The magic bytes at the start of every chunk.
 pub(crate) const MAGIC: &[u8; 4] = b"CFRE";
 pub(super) const SALT_BYTES: usize = 24;
-/// Magic, plaintext length and salt. It is the chunk's associated data.
+/// Size of a chunk header: magic, plaintext length and salt. The header is the chunk's associated data.
 pub(super) const HEADER_BYTES: usize = 8 + SALT_BYTES;
 pub(super) const TAG_BYTES: usize = 16;
 const OVERHEAD: u64 = (HEADER_BYTES + TAG_BYTES) as u64;
-/// A full chunk as stored. A power of two, so that broker messages and S3 parts hold whole chunks.
+/// Stored size of a full chunk. A power of two, so that broker messages and S3 parts hold whole chunks.
 pub(super) const STORED_BYTES: u64 = 64 << 10;
-/// The plaintext in a full chunk.
+/// Plaintext bytes in a full chunk.
 pub(crate) const PLAIN_BYTES: u64 = STORED_BYTES - OVERHEAD;
-/// Chunks are handed on in buffers of up to this size, which is one broker message.
+/// Chunks are emitted in buffers of up to this size, which is one broker message.
 pub(super) const BATCH_BYTES: usize = 512 << 10;
 
 pub(super) fn stored_size(plain: u64) -> u64 {
     plain.saturating_add((plain / PLAIN_BYTES + 1) * OVERHEAD)
 }
 
-/// 0 for a size that no encrypted object has. No object of a repository is empty, so that never passes a size check.
+/// The plaintext size for a stored size; 0 if it is invalid. No repository object is empty, so 0 fails any size check.
 pub(super) fn plain_size(stored: u64) -> u64 {
     (stored % STORED_BYTES).checked_sub(OVERHEAD).map_or(0, |last| stored / STORED_BYTES * PLAIN_BYTES + last)
 }
@@ -57,7 +57,7 @@ struct Writing {
     key: LessSafeKey,
     salt: [u8; SALT_BYTES],
     body: ByteStream,
-    /// Read from `body` and not yet in a chunk.
+    /// Plaintext read from `body` that is not yet in a chunk.
     input: Bytes,
     index: u64,
     capacity: usize,

@@ -1,4 +1,4 @@
-//! What a caller presents to open or create a repository.
+//! The credentials that open or create a repository.
 
 use super::master::MasterKey;
 use coffer_stdx::error::Context;
@@ -9,15 +9,15 @@ use std::io::Read;
 use std::path::Path;
 use zeroize::Zeroizing;
 
-/// Longest passphrase, also in a key file.
+/// Maximum length of a passphrase, including one in a key file.
 pub const MAX_PASSPHRASE_BYTES: usize = 4 << 10;
-/// More than the longest passphrase takes in UTF-16, with a byte order mark and a line ending.
+/// Bytes read from a key file: more than the longest passphrase in UTF-16 with a byte order mark and line ending.
 const KEY_FILE_READ_BYTES: usize = 2 * MAX_PASSPHRASE_BYTES + 16;
 const UTF8_BOM: &[u8] = "\u{feff}".as_bytes();
 
 type Secret = Zeroizing<Vec<u8>>;
 
-/// Anything but `None` demands an encrypted repository, and `None` a plain one.
+/// A repository credential. `None` requires a plain repository, and every other variant an encrypted one.
 #[derive(Debug, Clone, Default)]
 pub enum Credential {
     /// The repository is not encrypted.
@@ -32,9 +32,9 @@ pub enum Credential {
 /// A passphrase, or the content of a key file. It is wiped when it is dropped.
 #[derive(Clone)]
 pub struct Passphrase {
-    /// What a new key object is wrapped with.
+    /// The passphrase used to wrap a new key object.
     pub(super) bytes: Secret,
-    /// Other readings of a key file, which only open existing key objects.
+    /// Other interpretations of a key file, used only to open existing key objects.
     alternatives: Vec<Secret>,
 }
 
@@ -53,13 +53,13 @@ impl Passphrase {
             _ => content.strip_prefix(UTF8_BOM).map(|text| Zeroizing::new(text.to_vec())),
         };
         let bytes = secret(decoded.as_ref().map_or(content, |text| text));
-        // Release 0.1.0 did not decode, and a file that was typed again may have gained white space.
+        // Coffer 0.1.0 used the raw bytes, and a retyped file may have gained white space.
         let mut alternatives = vec![secret(content), secret(bytes.trim_ascii())];
         alternatives.retain(|other| *other != bytes && !other.is_empty());
         Passphrase { bytes, alternatives }
     }
 
-    /// What to try on an existing key object, in order.
+    /// The passphrase variants to try on an existing key object, in order.
     pub(super) fn spellings(&self) -> impl Iterator<Item = &[u8]> {
         std::iter::once(&self.bytes).chain(&self.alternatives).map(|bytes| &bytes[..])
     }
@@ -108,7 +108,8 @@ impl Credential {
         read().context(|| format!("cannot use the encryption key file '{}'", path.display()))
     }
 
-    /// Why typing the text that an editor shows would not give this passphrase. `None` if it would, or if it is binary.
+    /// Why retyping the text shown by an editor would not reproduce this passphrase; `None` if it would, or if it is
+    /// binary.
     pub fn typing_hazard(&self) -> Option<&'static str> {
         let Credential::Passphrase(Passphrase { bytes, .. }) = self else { return None };
         let is_invisible = |c: char| c.is_control() || matches!(c, '\u{a0}' | '\u{200b}'..='\u{200f}' | '\u{feff}');

@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use zeroize::{Zeroize, Zeroizing};
 
-/// Largest key object.
+/// Maximum size of a key object.
 pub const MAX_KEY_OBJECT_BYTES: u64 = 4 << 10;
 const KDF: &str = "argon2id";
 /// The second recommended setting of RFC 9106.
 const DEFAULT_COST: Cost = Cost { memory_kib: 64 << 10, passes: 3, lanes: 4 };
-/// What a key object may ask of a reader.
+/// The highest Argon2 cost that a reader accepts in a key object.
 const MAX_COST: Cost = Cost { memory_kib: 256 << 10, passes: 16, lanes: 16 };
 const SALT_BYTES: usize = 16;
 const WRAPPED_BYTES: usize = KEY_BYTES + 16;
@@ -95,7 +95,7 @@ impl KeyObject {
         Ok(KeyObject { mac: hex(hmac::sign(&master.mac_key()?, key.signed().as_bytes()).as_ref()), ..key })
     }
 
-    /// `None` if the passphrase is wrong.
+    /// Unwraps the master key; `None` if the passphrase is wrong.
     pub(crate) async fn unwrap_with(&self, passphrase: &Passphrase) -> Result<Option<MasterKey>> {
         let (Some(salt), Some(wrapped)) = (parse_hex(&self.salt), parse_hex::<WRAPPED_BYTES>(&self.wrapped)) else {
             return Err(Error::bug("a key object was used without being parsed"));
@@ -112,12 +112,12 @@ impl KeyObject {
         Ok(None)
     }
 
-    /// The fingerprint of the master key that it claims to hold.
+    /// The fingerprint of the master key that this object claims to hold.
     pub(crate) fn key_id(&self) -> &str {
         &self.key_id
     }
 
-    /// Whether a holder of `master` wrote it.
+    /// Whether this object's MAC was made with `master`.
     pub(crate) fn is_signed_by(&self, master: &MasterKey) -> Result<bool> {
         let key = master.mac_key()?;
         Ok(parse_hex::<32>(&self.mac).is_some_and(|mac| hmac::verify(&key, self.signed().as_bytes(), &mac).is_ok()))

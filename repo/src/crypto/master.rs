@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 pub(super) const KEY_BYTES: usize = 32;
 
-/// 32 random bytes, drawn when the repository is created. It never changes. Each copy is wiped when it is dropped.
+/// A repository's master key: 32 random bytes generated at its creation and never changed. Each copy is wiped on drop.
 #[derive(Clone)]
 pub struct MasterKey(Box<Zeroizing<[u8; KEY_BYTES]>>);
 
@@ -32,13 +32,13 @@ impl MasterKey {
         random().map(MasterKey::new)
     }
 
-    /// From [`MasterKey::reveal`].
+    /// Rebuilds a key from the output of [`MasterKey::reveal`].
     pub fn from_bytes(bytes: &[u8]) -> Result<MasterKey> {
         let wrong = |_| Error::invalid(format!("a master key has {KEY_BYTES} bytes, not {}", bytes.len()));
         bytes.try_into().map(MasterKey::new).map_err(wrong)
     }
 
-    /// From [`MasterKey::reveal_hex`].
+    /// Rebuilds a key from the output of [`MasterKey::reveal_hex`].
     pub fn from_hex(text: &str) -> Result<MasterKey> {
         parse_hex(text).map(MasterKey::new).ok_or_else(|| Error::invalid("a master key is 64 lower-case hex digits"))
     }
@@ -48,17 +48,17 @@ impl MasterKey {
         &self.0[..]
     }
 
-    /// The same as text.
+    /// Like [`MasterKey::reveal`], as hex text.
     pub fn reveal_hex(&self) -> String {
         hex(self.reveal())
     }
 
-    /// A public fingerprint, which tells a wrong key from damaged data.
+    /// A public fingerprint, used to distinguish a wrong key from damaged data.
     pub(crate) fn id(&self) -> Result<String> {
         Ok(hex(&self.derive(&[], &[b"coffer key id"])?[..16]))
     }
 
-    /// The key of one write of one object. `path` is relative to the repository's folder.
+    /// The encryption key for one write of one object. `path` is relative to the repository's folder.
     pub(super) fn object_key(&self, salt: &[u8], path: &str) -> Result<LessSafeKey> {
         cipher(&*self.derive(salt, &[b"coffer object ", path.as_bytes()])?)
     }

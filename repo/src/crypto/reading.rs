@@ -1,4 +1,4 @@
-//! Decrypts a range of an object. No byte is handed on before its chunk is authenticated.
+//! Decrypts a range of an object. No byte is returned before its chunk is authenticated.
 
 use super::chunk::{BATCH_BYTES, HEADER_BYTES, MAGIC, PLAIN_BYTES, SALT_BYTES, STORED_BYTES, TAG_BYTES, nonce};
 use super::master::MasterKey;
@@ -12,16 +12,15 @@ use std::sync::Arc;
 
 const EMPTY_CHUNK_BYTES: usize = HEADER_BYTES + TAG_BYTES;
 
-/// An encrypted object.
 pub(super) struct Object {
     pub(super) store: Arc<dyn Store>,
     pub(super) master: MasterKey,
     pub(super) path: String,
-    /// The part of `path` that its key is bound to.
+    /// The part of `path` from which the object's key is derived.
     pub(super) bound_path: String,
 }
 
-/// The plaintext in `range`, which is not empty. A range that reaches past the end also checks that the object ends there.
+/// Decrypts the non-empty plaintext `range`. If the range extends past the end, also checks that the object ends there.
 pub(super) async fn decrypt(object: Object, range: Range<u64>) -> Result<ByteStream> {
     let index = range.start / PLAIN_BYTES;
     let peek = if range.end.is_multiple_of(PLAIN_BYTES) { EMPTY_CHUNK_BYTES as u64 + 1 } else { 0 };
@@ -36,15 +35,15 @@ pub(super) async fn decrypt(object: Object, range: Range<u64>) -> Result<ByteStr
 struct Reading {
     object: Object,
     body: ByteStream,
-    /// Read from `body` and not yet decrypted.
+    /// Ciphertext read from `body` that is not yet decrypted.
     input: Bytes,
-    /// From the first chunk read. All others must be of the same write.
+    /// The key derived from the first chunk read. All other chunks must come from the same write.
     key: Option<LessSafeKey>,
-    /// Of the next chunk.
+    /// The index of the next chunk.
     index: u64,
     range: Range<u64>,
     ended: bool,
-    /// Reported after the intact bytes before it.
+    /// A deferred error, reported after the intact bytes that precede it.
     failed: Option<Error>,
 }
 
@@ -106,7 +105,8 @@ impl Reading {
         Ok(())
     }
 
-    /// Nothing is stored at the start of the range. That is an empty result only if the object ends with a valid last chunk.
+    /// Handles a range that starts past the stored data: the result is empty only if the object ends with a valid last
+    /// chunk.
     async fn check_ends_before_range(&mut self, batch: &mut Vec<u8>) -> Result<()> {
         let Object { store, path, .. } = &self.object;
         let index = store.stat(path).await?.bytes / STORED_BYTES;

@@ -1,4 +1,5 @@
-//! The store below an encrypted repository. Callers see plaintext bytes, sizes and offsets; the inner store sees ciphertext.
+//! The store wrapper for an encrypted repository. Callers see plaintext bytes, sizes and offsets; the inner store sees
+//! ciphertext.
 
 use super::chunk::{encrypt, plain_size, stored_size};
 use super::master::MasterKey;
@@ -25,7 +26,7 @@ impl Encrypted {
         Encrypted { inner, layout, master }
     }
 
-    /// A put as the inner store gets it.
+    /// Converts a put's body and options to those for the inner store.
     fn stored(&self, path: &str, body: ByteStream, options: PutOptions) -> Result<(ByteStream, PutOptions)> {
         let Some(bound_path) = self.layout.encrypted_path(path) else { return Ok((body, options)) };
         let body = encrypt(&self.master, bound_path, body, options.length_hint)?;
@@ -179,7 +180,7 @@ mod tests {
         store.put(PATH, from_bytes(expected.clone()), PutOptions::default()).await.unwrap();
         let rewritten = raw(&store).await;
         let flipped = |at: usize| [&intact[..at], &[intact[at] ^ 1], &intact[at + 1..]].concat();
-        // Each with a chunk that it leaves intact.
+        // Each case is a damaged object and the index of a chunk that is still intact.
         let mut cases = vec![
             ([&intact[S..2 * S], &intact[..S], &intact[2 * S..]].concat(), 2),
             ([&intact[..S], &rewritten[S..]].concat(), 0),
@@ -211,7 +212,7 @@ mod tests {
         }
         replace(&store, [&intact[..intact.len() - 1], &[!intact[intact.len() - 1]]].concat()).await;
         assert_eq!(read(&store, 0..3 * P).await.unwrap_err().kind(), ErrorKind::Corrupt);
-        // Without its empty last chunk it still holds all the plaintext, but must not show its old size.
+        // Without its empty last chunk, the object still holds all the plaintext, but must not report its old size.
         replace(&store, intact[..3 * S].to_vec()).await;
         assert_eq!(store.stat(PATH).await.unwrap().bytes, 0);
     }

@@ -1,6 +1,6 @@
-//! Decides whether a credential fits a repository, and finds the master key.
+//! Checks a credential against a repository and obtains the master key.
 //!
-//! The caller's credential decides whether data is encrypted. What the storage says can only lead to a refusal, so changing or
+//! The caller's credential decides whether data is encrypted. The stored state can only cause an error, so changing or
 //! deleting `__repo_info` never makes a holder of the key write plaintext.
 
 use crate::crypto::{Credential, KeyObject, MAX_KEY_OBJECT_BYTES, MasterKey, Passphrase};
@@ -11,15 +11,15 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use coffer_store::{Store, read_all};
 use futures::TryStreamExt;
 
-/// Most key objects that are read. There is one, or two while the passphrase changes.
+/// Maximum key objects to read. Normally there is one, or two during a passphrase change.
 const MAX_KEY_OBJECTS: usize = 1_000;
-/// Most key objects that a passphrase is tried on, each at the cost of an Argon2 run.
+/// Maximum key objects to try a passphrase on, each at the cost of an Argon2 run.
 const MAX_ATTEMPTS: usize = 16;
 
-/// A key object's path, and its content or why that is unusable.
+/// A key object's path, and its content or the error that makes it unusable.
 pub(crate) type FoundKey = (String, Result<KeyObject>);
 
-/// Reads all key objects. Fails only if the storage does.
+/// Reads all key objects. An unusable object is returned with its error instead of failing the call.
 pub(crate) async fn read_keys(store: &dyn Store, layout: &Layout) -> Result<Vec<FoundKey>> {
     let folder = layout.keys();
     let mut listing = store.list(&folder).await.context(|| format!("list '{folder}'"))?;
@@ -74,7 +74,8 @@ pub(crate) async fn unlock(
                 Some(key_id) => key_id == id,
                 None => {
                     let keys: Vec<_> = read_keys(store, layout).await?.into_iter().flat_map(|(_, key)| key).collect();
-                    // With nothing to compare, a wrong key shows as objects that fail authentication.
+                    // With no key object to compare against, a wrong key is detected later, when objects fail
+                    // authentication.
                     keys.is_empty() || keys.iter().any(|key| key.key_id() == id)
                 }
             };
@@ -137,7 +138,7 @@ pub(crate) fn no_key_object(layout: &Layout) -> Error {
     ))
 }
 
-/// The refusal when `__repo_info` or the snapshots are plain, although `credential` or the key objects say otherwise.
+/// The error for a plain `__repo_info` or plain snapshots where `credential` or the key objects imply encryption.
 pub(crate) fn not_encrypted(layout: &Layout, was_encrypted: bool) -> Error {
     let (root, info) = (layout.root(), layout.repo_info());
     match was_encrypted {

@@ -1,7 +1,7 @@
-//! Removes what a failed or cancelled backup job left.
+//! Removes the leftovers of a failed or cancelled backup job.
 //!
-//! The info is deleted first, so a crash never leaves a snapshot that looks complete. Packs follow, then manifest parts and
-//! the meta. The cleanup is idempotent, and [`crate::read::ownership`] keeps it away from other jobs' objects.
+//! `__info` is deleted first, so a crash never leaves a snapshot that looks complete. Packs follow, then manifest parts
+//! and `__meta`. The cleanup is idempotent, and [`crate::read::ownership`] keeps it from deleting other jobs' objects.
 
 use crate::delete::collector::Collector;
 use crate::format::layout::{PackPrefix, SnapshotId};
@@ -14,8 +14,8 @@ use crate::write::writer::meta_object;
 use coffer_stdx::{ErrorKind, Result};
 
 impl Repository {
-    /// Removes all objects of a job, including packs that a lost backend never reported. It writes nothing, so it works on
-    /// full storage. `meta` is what the job writes as its meta. It does not check whether other snapshots use the packs.
+    /// Removes all objects of a job, including packs that a lost backend never reported. Writes nothing, so it works on
+    /// full storage. `meta` is the content of the job's `__meta`. Does not check whether other snapshots use the packs.
     pub async fn delete_leftovers(&self, snapshot: &SnapshotId, packs: &PackPrefix, meta: &SnapshotMeta) -> Result<()> {
         let folder = self.survey(snapshot).await?;
         let owned = ownership::decide(&folder, owner(snapshot, packs, meta)?);
@@ -27,8 +27,9 @@ impl Repository {
         self.check_there().await
     }
 
-    /// Cleans up after a job that this cluster never tried to commit. If the cluster's metadata was copied or rolled back, the
-    /// job may have finished on the other branch. Everything is then left to DROP SNAPSHOT and PRUNE. Writes nothing.
+    /// Cleans up after a job that this cluster never tried to commit. If the cluster's metadata was copied or rolled
+    /// back, another copy of the cluster may have finished the job. In that case everything is left to DROP SNAPSHOT
+    /// and PRUNE. Writes nothing.
     pub async fn abandon(&self, snapshot: &SnapshotId, packs: &PackPrefix, meta: &SnapshotMeta) -> Result<()> {
         if self.objects_of(snapshot).await?.len() + self.packs_of(&[*packs].into()).await?.len() > 0 {
             let remover = Remover::default();
@@ -61,7 +62,7 @@ impl Repository {
         let scan = collector.scan().await?;
         collector.mark(&scan, &mut garbage).await?;
         match collector.sweep(&mut garbage).await {
-            // The job filled the storage. Its parts and meta make room for the deletion intent.
+            // The storage is full. Delete the job's manifest parts and `__meta` to make room for the deletion intent.
             Err(error) if error.kind() == ErrorKind::NoSpace => {
                 self.delete_all(garbage.paths(&self.layout, |_| true)).await?;
                 collector.sweep(&mut garbage).await

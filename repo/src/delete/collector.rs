@@ -1,8 +1,8 @@
 //! Mark and sweep, shared by DROP SNAPSHOT, PRUNE and the cleanup of a cancelled backup.
 //!
-//! The caller proposes [`Garbage`]. The collector takes out what snapshots and leases reference, announces the rest in a
-//! deletion [intent](crate::protect::intent), looks for references again, and deletes packs first and drop markers last. A crash
-//! leaves an intent and unreferenced objects, which the next run removes.
+//! The caller proposes [`Garbage`]. The collector excludes everything that snapshots and leases reference, announces
+//! the rest in a deletion [intent](crate::protect::intent), checks for references again, and deletes packs first and
+//! drop markers last. A crash leaves an intent and unreferenced objects, which the next run removes.
 
 use crate::delete::garbage::Garbage;
 use crate::delete::locked::Locked;
@@ -27,21 +27,21 @@ pub(crate) struct Scan {
     pub(crate) strays: Vec<Stray>,
 }
 
-/// What an info references.
+/// A GC root: the objects that one snapshot info references.
 #[derive(Debug, Clone)]
 pub(crate) struct Root {
-    /// The jobs whose packs it uses. Unless `jobs_are_complete`, only its manifests can name the others.
+    /// The jobs whose packs the snapshot uses. Unless `jobs_are_complete`, its manifests may name more.
     pub(crate) jobs: Vec<PackPrefix>,
     jobs_are_complete: bool,
     parts: Vec<String>,
     meta: String,
 }
 
-/// A snapshot, lease or stray whose references cannot be read.
+/// A snapshot, lease or stray (unrecognized entry) whose references cannot be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Unreadable {
     pub(crate) error: Error,
-    /// It could reference any pack.
+    /// Whether it could reference any pack, so that all must be kept.
     pub(crate) covers_all: bool,
     is_stray: bool,
 }
@@ -51,14 +51,15 @@ pub(crate) struct Collector<'a> {
     remover: &'a Remover,
     /// The store's time, once known.
     pub(crate) clock: Option<u64>,
-    /// Whether the parts beside a corrupt info stand in for it. Otherwise, or if one is corrupt, it keeps every pack.
+    /// Whether to take the references of a corrupt info from the manifest parts in its folder. If false, or if a part
+    /// is corrupt too, all packs are kept.
     pub(crate) salvages: bool,
     /// Infos are immutable, so each is read once.
     pub(crate) roots: BTreeMap<ObjectKey, Result<Root>>,
     /// Infos whose packs were already taken out of the garbage.
     marked: BTreeSet<ObjectKey>,
     pub(crate) unreadable: BTreeMap<String, Unreadable>,
-    /// What the last sweep had to leave.
+    /// The garbage that the last sweep left because of Object Lock.
     pub(crate) locked: Locked,
 }
 
@@ -69,8 +70,8 @@ impl Scan {
         infos.map(|(id, object)| (id.clone(), object.clone())).collect()
     }
 
-    /// Snapshots that lack only their info and were not dropped. A copy tool may not have brought the info yet, so their parts
-    /// protect packs until the folder itself is removed.
+    /// Snapshots that lack only their info and were not dropped. A copy tool may not have copied the info yet, so their
+    /// manifest parts protect packs until the folder itself is removed.
     fn without_info(&self) -> Vec<&SnapshotId> {
         let lacks_info = |objects: &BTreeMap<SnapshotObject, Stat>| {
             let has = |kind| objects.keys().any(|object| object.kind == kind);
@@ -150,13 +151,13 @@ impl<'a> Collector<'a> {
         Ok(scan)
     }
 
-    /// Prepares for a different set of garbage.
+    /// Clears the marking state, so that a different set of garbage can be marked.
     pub(crate) fn reset(&mut self) {
         self.marked.clear();
         self.unreadable.clear();
     }
 
-    /// Takes everything that `scan` references out of `garbage`.
+    /// Removes everything that `scan` references from `garbage`.
     pub(crate) async fn mark(&mut self, scan: &Scan, garbage: &mut Garbage) -> Result<()> {
         for stray in &scan.strays {
             garbage.keep_all_packs();
@@ -165,7 +166,8 @@ impl<'a> Collector<'a> {
         }
         let mut infos = scan.infos();
         infos.retain(|key| !self.marked.contains(key));
-        // The newest snapshots reference most packs, and a snapshot that cannot reference the rest is not read.
+        // Visit the newest snapshots first: they reference the most packs, and a snapshot that cannot reference the
+        // remaining garbage is skipped.
         infos.sort_by(|a, b| b.0.timestamp().cmp(a.0.timestamp()));
         let mut parts = Vec::new();
         for key in infos {
@@ -183,7 +185,7 @@ impl<'a> Collector<'a> {
                 Some(Err(error)) => {
                     garbage.keep_objects(&key.0, |_| true);
                     match self.salvages && error.kind() == ErrorKind::Corrupt {
-                        // The parts of a renamed snapshot are as unreadable as its info.
+                        // Salvaging fails for a renamed snapshot, whose manifest parts are as unreadable as its info.
                         true if self.mark_folder(scan, &key.0, garbage).await? => {}
                         _ => self.block(format!("snapshot {}", key.0), error, None, garbage),
                     }
@@ -252,8 +254,8 @@ impl<'a> Collector<'a> {
         Ok(())
     }
 
-    /// Keeps the packs of the intact manifest parts that stay in a snapshot's folder, whether or not an info names them.
-    /// Returns false if it met a corrupt part.
+    /// Keeps the packs referenced by the intact, non-garbage manifest parts in a snapshot's folder, whether or not an
+    /// info names those parts. Returns false if a part is corrupt.
     pub(crate) async fn mark_folder(&mut self, scan: &Scan, id: &SnapshotId, garbage: &mut Garbage) -> Result<bool> {
         let Some(objects) = scan.snapshots.get(id) else { return Ok(true) };
         let mut is_intact = true;
@@ -280,7 +282,7 @@ impl<'a> Collector<'a> {
         self.unreadable.insert(subject, Unreadable { error, covers_all: jobs.is_none(), is_stray: false });
     }
 
-    /// Explains what was kept for lack of readable references.
+    /// Messages about packs that were kept because some references were unreadable.
     pub(crate) fn problems(&self) -> Vec<String> {
         let explain = |(subject, Unreadable { error, covers_all, is_stray }): (&String, &Unreadable)| {
             let kept = if *covers_all { "all packs were kept" } else { "the packs that it may use were kept" };
@@ -290,7 +292,7 @@ impl<'a> Collector<'a> {
         self.unreadable.iter().map(explain).collect()
     }
 
-    /// Deletes `garbage`, which was marked once already. Afterwards it holds what was deleted.
+    /// Deletes `garbage`, which must already have been marked once. On return it holds the objects that were deleted.
     pub(crate) async fn sweep(&mut self, garbage: &mut Garbage) -> Result<()> {
         let (repository, layout) = (self.repository, &self.repository.layout);
         self.locked = repository.keep_locked(garbage, &mut self.clock).await?;

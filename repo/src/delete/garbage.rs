@@ -1,4 +1,4 @@
-//! The set of objects that a remover means to delete. It only shrinks as references are found. Pure.
+//! The set of objects that a drop or prune intends to delete. It only shrinks as references are found. Pure.
 
 use crate::format::layout::{Layout, ObjectKind, PackId, PackPrefix, SnapshotId, SnapshotObject};
 use crate::protect::intent::Intent;
@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone)]
 pub(crate) struct GarbageObject {
     pub(crate) object: SnapshotObject,
-    /// The jobs that may have written it; empty if unknown.
+    /// The jobs that may have written the object; empty if unknown.
     pub(crate) jobs: BTreeSet<PackPrefix>,
 }
 
@@ -61,7 +61,7 @@ impl Garbage {
         }
     }
 
-    /// Everything except drop markers, which no snapshot references.
+    /// The deletion intent for this garbage. It omits drop markers, which no snapshot references.
     pub(crate) fn intent(&self, layout: &Layout) -> Intent {
         Intent {
             pack_prefixes: self.folders.clone(),

@@ -1,4 +1,4 @@
-//! Takes the objects that S3 Object Lock still protects out of the garbage.
+//! Excludes objects that S3 Object Lock still protects from the garbage.
 
 use crate::delete::garbage::Garbage;
 use crate::format::layout::{ObjectKind, PackId, SnapshotId, SnapshotObject};
@@ -10,7 +10,7 @@ use futures::FutureExt;
 /// Garbage that cannot be deleted yet, each with a description of its lock.
 #[derive(Debug, Default)]
 pub(crate) struct Locked {
-    /// With their sizes.
+    /// The locked packs, with their sizes.
     pub(crate) packs: Vec<(PackId, u64, String)>,
     pub(crate) objects: Vec<(SnapshotId, SnapshotObject, String)>,
 }
@@ -22,8 +22,8 @@ impl Locked {
 }
 
 impl Repository {
-    /// Moves what is still locked from `garbage` to the result. Drop markers then stay too, to tell the next prune that their
-    /// job is over.
+    /// Moves the objects that are still locked from `garbage` to the result. If there are any, drop markers stay too,
+    /// so that the next prune knows that their job has ended.
     pub(crate) async fn keep_locked(&self, garbage: &mut Garbage, clock: &mut Option<u64>) -> Result<Locked> {
         let mut locked = Locked::default();
         if !self.checks_locks() || garbage.len() == 0 {

@@ -1,7 +1,9 @@
-//! DROP SNAPSHOT: write a drop marker, check for holds and leases, delete the info, then [collect](crate::delete::collector) the rest.
+//! DROP SNAPSHOT: write a drop marker, check for holds and leases, delete the info, then
+//! [collect](crate::delete::collector) the rest.
 //!
-//! A crash before the info is deleted leaves the snapshot whole. After that, the marker lets another DROP or a PRUNE finish.
-//! Another cluster may use the same label and second; [`crate::read::ownership`] decides which objects are the snapshot's.
+//! A crash before the info is deleted leaves the snapshot intact. After that, the marker lets another DROP or a PRUNE
+//! finish. Another cluster may use the same label and timestamp; [`crate::read::ownership`] decides which objects
+//! belong to the snapshot.
 
 use crate::FORMAT_VERSION;
 use crate::delete::collector::{Collector, Scan};
@@ -19,10 +21,10 @@ use std::collections::BTreeSet;
 
 const MAX_MARKER_BYTES: u64 = 1 << 20;
 
-/// Refuses if a job of the calling cluster uses the snapshot.
+/// Returns an error if a job of the calling cluster uses the snapshot.
 type InUse<'a> = &'a (dyn Fn() -> Result<()> + Send + Sync);
 
-/// What a removal did.
+/// The result of removing a snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Removed {
     /// Packs that stay because other snapshots refer to them.
@@ -68,7 +70,7 @@ impl Repository {
             objects.retain(|object, _| !owned.infos().contains(&object));
         }
         collector.mark(&scan, &mut garbage).await?;
-        // A damaged snapshot goes anyway and leaves its packs, or two of them would block each other.
+        // Drop a damaged snapshot anyway and keep its packs, or two damaged snapshots would block each other.
         if let Some((subject, found)) = collector.unreadable.iter().find(|(_, found)| found.covers_all && !is_damaged) {
             return Err(found.error.clone())
                 .context(|| format!("nothing was removed, because the references of {subject} cannot be read"));
@@ -79,7 +81,7 @@ impl Repository {
         let marker = GarbageObject { object: marker, jobs: owned.jobs.clone() };
         garbage.objects.entry(snapshot.clone()).or_default().push(marker);
         if shares {
-            // Two concurrent drops would otherwise each keep their common packs for the other.
+            // Mark again: otherwise two concurrent drops would each keep their shared packs for the other.
             collector.reset();
             let scan = collector.scan().await?;
             collector.mark(&scan, &mut garbage).await?;
@@ -122,7 +124,7 @@ impl Repository {
         Ok(Garbage { packs, folders, objects: [(snapshot.clone(), objects)].into(), unfinished: false })
     }
 
-    /// Replaces the info with a drop marker, which it returns.
+    /// Replaces the info with a drop marker and returns the marker.
     async fn unlink(
         &self,
         snapshot: &SnapshotId,
@@ -163,7 +165,7 @@ impl Repository {
     }
 }
 
-/// The folder of an unreadable snapshot may be a link to that of another one, whose objects a drop would delete.
+/// Fails if an unreadable snapshot's folder may be a link to another snapshot's, whose objects a drop would delete.
 fn check_not_alias(snapshot: &SnapshotId, scan: &Scan) -> Result<()> {
     let Some(own) = scan.snapshots.get(snapshot) else { return Ok(()) };
     let mut others = scan.snapshots.iter().filter(|(other, _)| *other != snapshot);
@@ -205,7 +207,8 @@ fn marker_for(snapshot: &SnapshotId, owned: &Owned<'_>) -> DropMarker {
     }
 }
 
-/// Without an info or a marker, the objects may belong to a backup that another cluster is still writing.
+/// The objects that belong to the snapshot. Fails for a recent one without an info or drop marker, since another
+/// cluster may still be writing it.
 fn owned_by<'a>(snapshot: &SnapshotId, folder: &'a [Surveyed], now_ms: u64) -> Result<Owned<'a>> {
     if folder.is_empty() {
         return Err(Error::not_found(format!("snapshot {snapshot} does not exist")));

@@ -29,7 +29,7 @@ impl Repository {
         }
         let repository = repository.lock_aware().await?;
         let (folder, mut clock) = (repository.layout.root(), Some(now_ms()));
-        // It is locked as long as the newest snapshot.
+        // `__repo_info` stays locked for as long as the newest snapshot does.
         if let Some(lock) = repository.lock_on(&repository.layout.repo_info(), &mut clock).await? {
             return Err(Error::conflict(format!("'{folder}' was not deleted because it is {lock}")));
         }
@@ -71,7 +71,7 @@ impl Repository {
 
     async fn check_made_under(&self, name: &str, snapshot: &SnapshotId, info: &SnapshotObject) -> Result<()> {
         let stored = self.read_stored_info(snapshot, info).await;
-        // A snapshot that records no name counts as made under the folder's.
+        // A snapshot that records no repository name is assumed to have been made under the folder's name.
         let reason =
             match stored.map(|stored| stored.origin.repository_name.unwrap_or_else(|| self.info().name.clone())) {
                 Ok(other) if other != name => format!("was made under the repository name '{other}'"),

@@ -1,11 +1,11 @@
-//! One hash, one spelling: BLAKE3 (256 bits), 64 lower-case hex digits in names and JSON, 32 bytes in binary records.
+//! BLAKE3 checksums (256 bits): 64 lower-case hex digits in names and JSON, and 32 bytes in binary records.
 
 use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// Hex digits of a checksum.
+/// The number of hex digits in a checksum.
 pub const HEX_DIGITS: usize = 64;
 
 /// A BLAKE3 hash.
@@ -13,24 +13,24 @@ pub const HEX_DIGITS: usize = 64;
 pub struct Checksum([u8; 32]);
 
 impl Checksum {
-    /// Of these bytes.
+    /// Hashes `bytes`.
     pub fn of(bytes: &[u8]) -> Checksum {
         Checksum(*blake3::hash(bytes).as_bytes())
     }
 
-    /// Of what was fed to `hasher`.
+    /// The hash of everything fed to `hasher`.
     pub fn finish(hasher: &blake3::Hasher) -> Checksum {
         Checksum(*hasher.finalize().as_bytes())
     }
 
-    /// From a binary record.
+    /// Reads a checksum from its 32 bytes in a binary record.
     pub fn from_slice(bytes: &[u8]) -> Result<Checksum> {
         let bytes =
             bytes.try_into().map_err(|_| Error::corrupt(format!("a BLAKE3 hash has 32 bytes, not {}", bytes.len())))?;
         Ok(Checksum(bytes))
     }
 
-    /// For a binary record.
+    /// The 32 bytes, as stored in binary records.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
@@ -74,14 +74,13 @@ impl<'de> Deserialize<'de> for Checksum {
     }
 }
 
-/// Lower-case hex.
 pub(crate) fn write_hex(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     let (words, rest) = bytes.as_chunks();
     words.iter().try_for_each(|word| write!(f, "{:016x}", u64::from_be_bytes(*word)))?;
     rest.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
 }
 
-/// `N` bytes from exactly `2 N` lower-case hex digits: one spelling, so that names compare as text.
+/// Parses exactly `2 * N` lower-case hex digits. Only this form is accepted, so that names compare as text.
 pub(crate) fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let digits = text.as_bytes();
     if digits.len() != 2 * N || !digits.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {

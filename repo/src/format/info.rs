@@ -1,4 +1,5 @@
-//! `__repo_info` (what a repository is) and `__info_` (what a snapshot is, and the commit of it). JSON, UTF-8.
+//! `__repo_info`, which describes a repository, and `__info_`, which describes and commits a snapshot. Both are UTF-8
+//! JSON.
 
 use crate::format::checksum::Checksum;
 use crate::format::layout::{PackPrefix, SnapshotId};
@@ -7,27 +8,27 @@ use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Largest `__repo_info`.
+/// Maximum size of `__repo_info`.
 pub const MAX_REPO_INFO_BYTES: u64 = 64 << 10;
-/// Largest `__info_`: some 300,000 partitions and manifest parts.
+/// Maximum size of `__info_`, enough for about 300,000 partitions and manifest parts.
 pub const MAX_INFO_BYTES: u64 = 64 << 20;
 /// The only value of [`RepositoryInfo::encryption`] in format version 1.
 pub const NOT_ENCRYPTED: &str = "none";
 /// In format version 2, [`RepositoryInfo::encryption`] is this followed by the id of the master key.
 const ENCRYPTED: &str = "aes-256-gcm:";
 
-/// What a repository is. Never changes once written.
+/// The content of `__repo_info`. It never changes once written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryInfo {
     /// Format version.
     pub format: u32,
-    /// UUID.
+    /// The repository's UUID.
     pub id: String,
-    /// The name in the path.
+    /// The repository's name in its folder path.
     pub name: String,
-    /// Milliseconds since 1970 UTC.
+    /// The creation time, in milliseconds since 1970 UTC.
     pub created_ms: u64,
-    /// Pack size that writers aim at.
+    /// The target size of packs.
     pub pack_target_bytes: u64,
     /// `none`, or `aes-256-gcm:` and the id of the master key.
     pub encryption: String,
@@ -50,7 +51,7 @@ impl RepositoryInfo {
         .seal()
     }
 
-    /// The same repository, encrypted under the master key with this id.
+    /// This info, marked as encrypted under the master key with this id.
     pub(crate) fn encrypted(self, key_id: &str) -> RepositoryInfo {
         RepositoryInfo { format: ENCRYPTED_VERSION, encryption: format!("{ENCRYPTED}{key_id}"), ..self }.seal()
     }
@@ -60,8 +61,8 @@ impl RepositoryInfo {
         self.encryption.strip_prefix(ENCRYPTED).filter(|_| self.format == ENCRYPTED_VERSION)
     }
 
-    /// The same with the right [`RepositoryInfo::check`]: the BLAKE3 of the six values as text, each followed by a line
-    /// feed, in the order of the fields.
+    /// Sets [`RepositoryInfo::check`] to the BLAKE3 of the six other fields in order, each as text followed by a line
+    /// feed.
     pub fn seal(self) -> RepositoryInfo {
         RepositoryInfo { check: self.expected_check(), ..self }
     }
@@ -71,7 +72,7 @@ impl RepositoryInfo {
         Checksum::of(format!("{format}\n{id}\n{name}\n{created_ms}\n{pack_target_bytes}\n{encryption}\n").as_bytes())
     }
 
-    /// Read and check. `path` is for error texts.
+    /// Parses and validates `__repo_info`. `path` is for error messages.
     pub fn parse(bytes: &[u8], path: &str) -> Result<RepositoryInfo> {
         let info: RepositoryInfo = parse_json(bytes, path, ENCRYPTED_VERSION)?;
         if info.format == ENCRYPTED_VERSION && info.encryption == NOT_ENCRYPTED {
@@ -89,7 +90,7 @@ impl RepositoryInfo {
     }
 }
 
-/// What a snapshot has.
+/// Whether a snapshot includes data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum Content {
@@ -99,39 +100,39 @@ pub enum Content {
     MetadataOnly,
 }
 
-/// A snapshot: written last, names everything that belongs to it.
+/// The content of a snapshot's `__info_`, which is written last and references all its other objects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotInfo {
     /// Format version.
     pub format: u32,
-    /// Label.
+    /// The snapshot's label.
     pub label: String,
-    /// `2022-04-08-15-52-29`, UTC.
+    /// The backup time in UTC, as in `2022-04-08-15-52-29`.
     pub timestamp: String,
-    /// The same in milliseconds since 1970 UTC, exactly.
+    /// The exact backup time, in milliseconds since 1970 UTC.
     pub backup_time_ms: u64,
-    /// Database it was taken of.
+    /// The name of the source database.
     pub database: String,
-    /// Its id.
+    /// The id of the source database.
     pub database_id: u64,
-    /// Cluster that made it.
+    /// The id of the source cluster.
     pub cluster_id: String,
-    /// What it has.
+    /// Whether the snapshot includes data.
     pub content: Content,
-    /// In name order.
+    /// The tables, sorted by name.
     pub tables: Vec<TableSummary>,
-    /// In name order.
+    /// The views, sorted by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<ViewSummary>,
-    /// The catalog objects.
+    /// The `__meta_` object with the catalog objects.
     pub meta: MetaRef,
-    /// The manifest parts: together they list every tablet once, except those that never took a row (version 1).
+    /// The manifest parts. Together they list every tablet once, except those that were never loaded (version 1).
     pub manifests: Vec<ManifestRef>,
-    /// Sums.
+    /// Totals over all tablets.
     pub totals: Totals,
-    /// What the ids of the packs that this job wrote start with.
+    /// The id prefix of the packs that this job wrote.
     pub pack_prefix: String,
-    /// The prefixes of other jobs whose packs the manifests name. Absent: not known, so that only the manifests tell.
+    /// The prefixes of other jobs whose packs the manifests reference. If `None`, read the manifests to find them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shared_prefixes: Option<Vec<String>>,
 }
@@ -139,42 +140,42 @@ pub struct SnapshotInfo {
 /// A table of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableSummary {
-    /// Id.
+    /// The table id.
     pub id: u64,
-    /// Name.
+    /// The table name.
     pub name: String,
-    /// In id order.
+    /// The partitions, sorted by id.
     pub partitions: Vec<PartitionSummary>,
 }
 
 /// A view of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewSummary {
-    /// Id.
+    /// The view id.
     pub id: u64,
-    /// Name.
+    /// The view name.
     pub name: String,
 }
 
 /// A partition of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionSummary {
-    /// Id.
+    /// The partition id.
     pub id: u64,
-    /// Name.
+    /// The partition name.
     pub name: String,
     /// The version that the snapshot holds.
     pub version: u64,
-    /// Tablets.
+    /// Number of tablets.
     pub tablets: u64,
 }
 
-/// Where the meta is.
+/// A reference to a snapshot's `__meta_` object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetaRef {
     /// File name.
     pub name: String,
-    /// Size.
+    /// Size in bytes.
     pub bytes: u64,
 }
 
@@ -183,43 +184,43 @@ pub struct MetaRef {
 pub struct ManifestRef {
     /// File name.
     pub name: String,
-    /// Size.
+    /// Size in bytes.
     pub bytes: u64,
-    /// Tablets in it.
+    /// Number of tablets in the part.
     pub tablets: u64,
 }
 
-/// Sums over a snapshot.
+/// Totals over a snapshot.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
     /// Bytes of all files.
     pub bytes: u64,
-    /// Files.
+    /// Number of files.
     pub files: u64,
-    /// Rows.
+    /// Number of rows.
     pub rows: u64,
-    /// Tablets in the manifests.
+    /// Number of tablets in the manifests.
     pub tablets: u64,
 }
 
 impl SnapshotInfo {
-    /// Refused when it is too large to be read back.
+    /// Fails if the info would be too large to read back.
     pub fn check_size(&self) -> Result<()> {
         check_json(self, MAX_INFO_BYTES, &format!("the info of snapshot '{}'", self.label))
     }
 
-    /// Its label and timestamp.
+    /// The snapshot's label and timestamp.
     pub fn id(&self) -> Result<SnapshotId> {
         SnapshotId::new(&self.label, &self.timestamp)
     }
 
-    /// Whether it was written by the job that draws its packs under `prefix`.
+    /// Whether the snapshot was written by the job with this pack prefix.
     pub fn belongs_to(&self, prefix: &PackPrefix) -> bool {
         self.pack_prefix == prefix.to_string()
     }
 }
 
-/// An info as it is stored.
+/// The stored form of `__info_`: the info, its origin and its reuse statistics.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StoredInfo<T> {
     #[serde(flatten)]
@@ -231,7 +232,7 @@ pub(crate) struct StoredInfo<T> {
     pub(crate) reused_bytes: u64,
 }
 
-/// How a snapshot was requested, and of what. Older snapshots record none of this.
+/// How a snapshot was requested, and details of its source. Older snapshots record none of this.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The repository's name in the cluster that made the backup.
@@ -254,11 +255,11 @@ pub struct Origin {
 /// Marks a snapshot as subject to a schedule's retention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleTag {
-    /// Random, drawn when the schedule was created.
+    /// The schedule's random id, assigned at its creation.
     pub id: String,
     /// The schedule's name.
     pub name: String,
-    /// Grows with each run, even if the clock goes back.
+    /// Increases with each run, even if the clock goes back.
     pub sequence: u64,
 }
 
@@ -277,19 +278,19 @@ pub(crate) struct DropMarker {
     /// Objects of the snapshot that reference no pack under these prefixes.
     #[serde(default)]
     pub(crate) objects: BTreeSet<String>,
-    /// Keeps the markers of concurrent drops apart. Coffer 0.1.0 writes none.
+    /// Gives the markers of concurrent drops different names. Coffer 0.1.0 writes none.
     #[serde(default)]
     pub(crate) nonce: Option<PackPrefix>,
 }
 
-/// The smallest thing that every JSON object here has: read first, so that a newer format is refused as such and not
-/// because a field is missing.
+/// The format field of any JSON object. It is parsed first, so that a newer format is reported as such and not as a
+/// missing field.
 #[derive(Deserialize)]
 struct Versioned {
     format: u32,
 }
 
-/// Read JSON of a version up to `newest`. `path` is for error texts.
+/// Parses JSON with a format version up to `newest`. `path` is for error messages.
 pub(crate) fn parse_json<T: serde::de::DeserializeOwned>(bytes: &[u8], path: &str, newest: u32) -> Result<T> {
     let broken = |error: serde_json::Error| Error::corrupt(format!("'{path}' cannot be read: {error}"));
     let versioned: Versioned = serde_json::from_slice(bytes).map_err(broken)?;
@@ -297,27 +298,27 @@ pub(crate) fn parse_json<T: serde::de::DeserializeOwned>(bytes: &[u8], path: &st
     serde_json::from_slice(bytes).map_err(broken)
 }
 
-/// As [`to_json`], for writing: refused when it is larger than what readers take.
+/// Like [`to_json`], but fails if the result exceeds `limit`, the most that readers accept.
 pub(crate) fn to_json_within<T: Serialize>(value: &T, limit: u64, what: &str) -> Result<Vec<u8>> {
     check_json(value, limit, what)?;
     to_json(value)
 }
 
-/// Whether it would be. The JSON is counted and never in memory.
+/// Fails if the JSON would exceed `limit`. The bytes are counted without being buffered.
 pub(crate) fn check_json<T: Serialize>(value: &T, limit: u64, what: &str) -> Result<()> {
     let mut counted = Counted(0);
     serde_json::to_writer(&mut counted, value).map_err(|error| Error::bug(format!("write JSON: {error}")))?;
     if counted.0 <= limit {
         return Ok(());
     }
-    // Of a kind that nobody tries again.
+    // Use an error kind that is not retried.
     Err(Error::invalid(format!(
         "{what} would have {} bytes, and no restore reads more than {limit}: back up fewer tables at a time",
         counted.0
     )))
 }
 
-/// Bytes written to nowhere.
+/// A writer that only counts bytes.
 struct Counted(u64);
 
 impl std::io::Write for Counted {
@@ -331,7 +332,7 @@ impl std::io::Write for Counted {
     }
 }
 
-/// As it is stored: compact, the same bytes for the same value.
+/// Serializes to the stored form: compact and deterministic JSON.
 pub(crate) fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>> {
     serde_json::to_vec(value).map_err(|error| Error::bug(format!("write JSON: {error}")))
 }

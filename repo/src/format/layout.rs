@@ -1,4 +1,4 @@
-//! Every path of a repository, built and parsed here alone.
+//! Builds and parses every path in a repository.
 //!
 //! ```text
 //! __coffer_repository_<name>/
@@ -13,13 +13,13 @@
 //!   leases/<name>                                  only while a job runs
 //!   deleting/<b3>                                  only while objects are being deleted
 //!   holds/<label>/<timestamp>
-//!   verification/<b3>                              what verifications have found
+//!   verification/<b3>                              verification results
 //! ```
 //!
-//! `<prefix>` is a random number drawn once per backup job. So all packs of a job, those of a backend that died before
-//! it could report them too, lie in one folder that no other job shares, and one recursive delete removes a cancelled
-//! job. `<aa>` spreads a large job over at most 256 folders (HDFS allows about a million entries in one; 100 TB are 1.6
-//! million packs); an upload task uses one of them, so that a small job makes one folder.
+//! `<prefix>` is a random number per backup job. All of a job's packs, including any that a failed backend never
+//! reported, are thus in one private folder, and one recursive delete removes a cancelled job. `<aa>` spreads a large
+//! job over at most 256 folders (HDFS allows about a million entries per folder, and 100 TB is 1.6 million packs). Each
+//! upload task uses one of them, so a small job creates only one.
 
 use crate::format::checksum::{Checksum, parse_hex, write_hex};
 use coffer_stdx::{Error, Result};
@@ -40,12 +40,12 @@ const MANIFEST_PREFIX: &str = "__manifest_";
 const META_PREFIX: &str = "__meta_";
 const INFO_PREFIX: &str = "__info_";
 const DROP_PREFIX: &str = "__drop_";
-/// The part number that marks a guard; see `guard`.
+/// The manifest part number of a guard, which stops Coffer 0.1.0 from dropping a snapshot; see `guard`.
 pub(crate) const GUARD_PART: u32 = u32::MAX;
 
-/// Longest repository name, bytes of UTF-8: what fits in a folder name.
+/// Maximum repository name length in UTF-8 bytes, so that it fits in a folder name.
 pub const MAX_NAME_BYTES: usize = MAX_SEGMENT_BYTES - ROOT_PREFIX.len();
-/// Longest label, bytes of UTF-8: what fits in a folder name.
+/// Maximum label length in UTF-8 bytes, so that it fits in a folder name.
 pub const MAX_LABEL_BYTES: usize = MAX_SEGMENT_BYTES - SNAPSHOT_PREFIX.len();
 const MAX_NAME_CHARS: usize = 64;
 const MAX_LABEL_CHARS: usize = 128;
@@ -99,7 +99,7 @@ pub(crate) fn timestamp_in(text: &str) -> Option<&str> {
     windows.find(|window| check_timestamp(window).is_ok())
 }
 
-/// The text form of a time, UTC.
+/// Formats a time as a backup timestamp, in UTC.
 pub fn timestamp_text(epoch_ms: u64) -> String {
     let seconds = epoch_ms / 1000;
     let (year, month, day) = civil(seconds / 86_400);
@@ -119,7 +119,7 @@ fn civil(days: u64) -> (u64, u64, u64) {
     (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 
-/// A snapshot: its label and when it was taken. Both are checked.
+/// Identifies a snapshot by its validated label and timestamp.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "UncheckedId")]
 pub struct SnapshotId {
@@ -142,7 +142,7 @@ impl TryFrom<UncheckedId> for SnapshotId {
 }
 
 impl SnapshotId {
-    /// Check both.
+    /// Validates the label and the timestamp.
     pub fn new(label: &str, timestamp: &str) -> Result<SnapshotId> {
         check_label(label)?;
         check_timestamp(timestamp)?;
@@ -166,19 +166,18 @@ impl fmt::Display for SnapshotId {
     }
 }
 
-/// 64 random bits in a row.
 fn random() -> u64 {
-    // The fixed bits of a version 4 UUID (48..52 and 62..64 of the whole) fall on random ones of the other half.
+    // XOR the halves so that the UUID's fixed bits (48..52 and 62..64) line up with random bits of the other half.
     let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
     high ^ low.rotate_left(32)
 }
 
-/// What the ids of all packs of one backup job start with: 16 hex digits.
+/// The id prefix shared by all packs of one backup job: 16 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PackPrefix([u8; 8]);
 
 impl PackPrefix {
-    /// For a new job.
+    /// A random prefix for a new job.
     pub fn random() -> PackPrefix {
         PackPrefix(random().to_be_bytes())
     }
@@ -217,7 +216,7 @@ impl FromStr for PackPrefix {
 pub struct PackId([u8; 16]);
 
 impl PackId {
-    /// A new one. `lane` chooses the folder among the 256 of the job; the last 56 bits are random.
+    /// A new pack id. `lane` selects one of the job's 256 folders, and the last 56 bits are random.
     pub fn random(prefix: PackPrefix, lane: u8) -> PackId {
         let mut id = [0; 16];
         id[..8].copy_from_slice(&prefix.0);
@@ -226,19 +225,19 @@ impl PackId {
         PackId(id)
     }
 
-    /// From a manifest.
+    /// Reads an id from its 16 bytes in a manifest.
     pub fn from_slice(bytes: &[u8]) -> Result<PackId> {
         let bytes =
             bytes.try_into().map_err(|_| Error::corrupt(format!("a pack id has 16 bytes, not {}", bytes.len())))?;
         Ok(PackId(bytes))
     }
 
-    /// For a manifest.
+    /// The 16 bytes, as stored in manifests.
     pub fn as_bytes(&self) -> &[u8; 16] {
         &self.0
     }
 
-    /// The job it belongs to.
+    /// The prefix of the job that wrote the pack.
     pub fn prefix(&self) -> PackPrefix {
         let mut prefix = [0; 8];
         prefix.copy_from_slice(&self.0[..8]);
@@ -293,20 +292,20 @@ serde_as_text!(PackId);
 pub struct SnapshotObject {
     /// When the snapshot was taken.
     pub timestamp: String,
-    /// What it is.
+    /// The kind of object.
     pub kind: ObjectKind,
-    /// Of its content.
+    /// The checksum of the object's content.
     pub checksum: Checksum,
 }
 
-/// What an object in the folder of a snapshot label is.
+/// The kind of an object in a label's folder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ObjectKind {
     /// `__manifest_`, with the number of the part.
     Manifest(u32),
-    /// `__meta_`.
+    /// `__meta_`: the snapshot's catalog objects.
     Meta,
-    /// `__info_`.
+    /// `__info_`: the snapshot's summary and commit record.
     Info,
     /// `__drop_`: the snapshot is being dropped.
     Drop,
@@ -321,7 +320,7 @@ impl SnapshotObject {
         matches!(self.kind, ObjectKind::Manifest(_)) && !self.is_guard()
     }
 
-    /// Its file name.
+    /// The object's file name.
     pub fn name(&self) -> String {
         let (timestamp, checksum) = (&self.timestamp, self.checksum);
         match self.kind {
@@ -332,7 +331,7 @@ impl SnapshotObject {
         }
     }
 
-    /// From a file name; `None` when it is none of ours (a temporary file, something that people put there).
+    /// Parses a file name; `None` if it is not a snapshot object, such as a temporary or foreign file.
     pub fn parse(name: &str) -> Option<SnapshotObject> {
         let (stem, checksum) = name.rsplit_once('.')?;
         let checksum = checksum.parse().ok()?;
@@ -348,12 +347,12 @@ impl SnapshotObject {
         };
         check_timestamp(timestamp).ok()?;
         let object = SnapshotObject { timestamp: timestamp.to_owned(), kind, checksum };
-        // Only the one spelling that we write, so that a name and what it means map one to one.
+        // Accept only the canonical spelling, so that names and objects map one to one.
         (object.name() == name).then_some(object)
     }
 }
 
-/// The checksum in the name of a snapshot object, which must be what it is taken for.
+/// Parses the file name of a snapshot object, including its checksum. `what` describes it in the error.
 pub(crate) fn checksum_in(name: &str, what: &str) -> Result<SnapshotObject> {
     SnapshotObject::parse(name)
         .ok_or_else(|| Error::invalid(format!("'{}' is not the file name of {what}", name.escape_debug())))
@@ -377,12 +376,12 @@ impl Layout {
         Ok(Layout { root: format!("{ROOT_PREFIX}{name}") })
     }
 
-    /// Everything is below it.
+    /// The repository's root folder.
     pub fn root(&self) -> &str {
         &self.root
     }
 
-    /// What makes a folder a repository.
+    /// The path of `__repo_info`, which marks a folder as a repository.
     pub fn repo_info(&self) -> String {
         format!("{}/{REPO_INFO}", self.root)
     }
@@ -407,12 +406,12 @@ impl Layout {
         (below != REPO_INFO && !is_key).then_some(below)
     }
 
-    /// A small object that proves that we may write, read and delete.
+    /// The path of a probe object, used to test write, read and delete access.
     pub fn probe(&self, unique: &str) -> String {
         format!("{}/{PROBE_PREFIX}{unique}", self.root)
     }
 
-    /// Exists once the repository uses Object Lock.
+    /// The path of the object that exists once the repository uses Object Lock.
     pub(crate) fn lock_probe(&self) -> String {
         self.probe("locks")
     }
@@ -428,7 +427,7 @@ impl Layout {
         fixed.iter().any(|folder| folder == path)
     }
 
-    /// A pack.
+    /// The path of a pack.
     pub fn pack(&self, id: &PackId) -> String {
         format!("{}/{id}", self.pack_folder(id))
     }
@@ -499,7 +498,7 @@ impl Layout {
         check_label(label).ok().map(|()| label)
     }
 
-    /// An object of a snapshot, by its file name.
+    /// The path of a snapshot object with this file name.
     pub fn snapshot_object(&self, label: &str, name: &str) -> String {
         format!("{}/{name}", self.snapshot_folder(label))
     }

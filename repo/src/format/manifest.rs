@@ -19,14 +19,14 @@ use coffer_stdx::{Error, Result};
 use prost::Message;
 use std::io::Write;
 
-/// Starts every part.
+/// The magic bytes at the start of every part.
 pub const MAGIC: &[u8; 8] = b"CFRMANI\n";
 /// Bytes before the first record.
 pub const HEADER_BYTES: usize = 16;
-/// Largest record: a tablet with some 100,000 files.
+/// Maximum record size, enough for a tablet with about 100,000 files.
 pub const MAX_RECORD_BYTES: usize = 16 << 20;
 
-/// Any record.
+/// One record of a manifest part.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Record {
     #[prost(oneof = "RecordKind", tags = "1, 2, 3")]
@@ -36,7 +36,6 @@ pub(crate) struct Record {
     pub(crate) pack_prefix: String,
 }
 
-/// What a record is.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum RecordKind {
     #[prost(message, tag = "1")]
@@ -47,13 +46,13 @@ pub(crate) enum RecordKind {
     End(End),
 }
 
-/// The first record: which part of which snapshot this is.
+/// The first record, which identifies the snapshot and the part.
 #[derive(Clone, PartialEq, Message)]
 pub struct Head {
-    /// Label.
+    /// The snapshot's label.
     #[prost(string, tag = "1")]
     pub label: String,
-    /// Timestamp.
+    /// The snapshot's timestamp.
     #[prost(string, tag = "2")]
     pub timestamp: String,
     /// Number of the part.
@@ -61,19 +60,19 @@ pub struct Head {
     pub part: u32,
 }
 
-/// The last record: what was listed.
+/// The last record, with totals over the part.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct End {
-    /// Tablets.
+    /// Number of tablets.
     #[prost(uint64, tag = "1")]
     pub tablets: u64,
-    /// Files.
+    /// Number of files.
     #[prost(uint64, tag = "2")]
     pub files: u64,
-    /// Bytes of the files.
+    /// Total bytes of the files.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
-    /// Rows of the tablets.
+    /// Total rows of the tablets.
     #[prost(uint64, tag = "4")]
     pub rows: u64,
 }
@@ -82,7 +81,7 @@ impl End {
     pub(crate) fn add(&mut self, tablet: &TabletRecord) {
         self.tablets += 1;
         self.files += tablet.files().count() as u64;
-        // A damaged record can hold any number, and is counted before the hash is known.
+        // Saturate: a damaged record can hold any number, and is counted before the hash is verified.
         self.bytes = self.bytes.saturating_add(tablet.bytes());
         self.rows = self.rows.saturating_add(tablet.rows);
     }
@@ -91,33 +90,33 @@ impl End {
 /// One tablet at the version of the snapshot. Ids are those of the cluster that made the backup.
 #[derive(Clone, PartialEq, Message)]
 pub struct TabletRecord {
-    /// Tablet.
+    /// The tablet id.
     #[prost(uint64, tag = "1")]
     pub tablet_id: u64,
-    /// Its table.
+    /// The table id.
     #[prost(uint64, tag = "2")]
     pub table_id: u64,
-    /// Its partition.
+    /// The partition id.
     #[prost(uint64, tag = "3")]
     pub partition_id: u64,
-    /// The version.
+    /// The version that was backed up.
     #[prost(uint64, tag = "4")]
     pub version: u64,
-    /// Rows in it.
+    /// Number of rows.
     #[prost(uint64, tag = "5")]
     pub rows: u64,
-    /// In version order; none for an empty tablet.
+    /// The rowsets in version order; none for an empty tablet.
     #[prost(message, repeated, tag = "6")]
     pub rowsets: Vec<RowsetRecord>,
-    /// DELETEs that rowsets before them are still subject to, in version order.
+    /// The DELETEs that still apply to earlier rowsets, in version order.
     #[prost(message, repeated, tag = "7")]
     pub deletes: Vec<DeleteRecord>,
 }
 
-/// A DELETE: rows of rowsets that end before its version and match are gone.
+/// A DELETE, which removes matching rows from the rowsets that end before its version.
 #[derive(Clone, PartialEq, Message)]
 pub struct DeleteRecord {
-    /// Its version.
+    /// The version of the DELETE.
     #[prost(uint64, tag = "1")]
     pub version: u64,
     /// `coffer_table::Predicate` as JSON.
@@ -126,7 +125,7 @@ pub struct DeleteRecord {
 }
 
 impl TabletRecord {
-    /// All files.
+    /// The files of all rowsets.
     pub fn files(&self) -> impl Iterator<Item = &FileRecord> {
         self.rowsets.iter().flat_map(|rowset| &rowset.files)
     }
@@ -146,10 +145,10 @@ pub struct RowsetRecord {
     /// Last version, inclusive.
     #[prost(uint64, tag = "2")]
     pub end_version: u64,
-    /// Rows.
+    /// Number of rows.
     #[prost(uint64, tag = "3")]
     pub rows: u64,
-    /// In reading order.
+    /// The files, in reading order.
     #[prost(message, repeated, tag = "4")]
     pub files: Vec<FileRecord>,
 }
@@ -166,24 +165,24 @@ pub struct FileRecord {
     /// Pack id, 16 bytes.
     #[prost(bytes = "bytes", tag = "3")]
     pub pack: bytes::Bytes,
-    /// Of its first byte in the pack.
+    /// The offset of the file's first byte in the pack.
     #[prost(uint64, tag = "4")]
     pub offset: u64,
-    /// Its size.
+    /// The file's size in bytes.
     #[prost(uint64, tag = "5")]
     pub length: u64,
-    /// Rows in it.
+    /// Number of rows in the file.
     #[prost(uint64, tag = "6")]
     pub rows: u64,
 }
 
 impl FileRecord {
-    /// The hash.
+    /// The file's checksum.
     pub fn checksum(&self) -> Result<Checksum> {
         Checksum::from_slice(&self.blake3).context(|| format!("file '{}' in the manifest", self.name))
     }
 
-    /// The pack.
+    /// The id of the pack that holds the file.
     pub fn pack_id(&self) -> Result<PackId> {
         PackId::from_slice(&self.pack).context(|| format!("file '{}' in the manifest", self.name))
     }
@@ -194,9 +193,9 @@ impl FileRecord {
 pub struct WrittenPart {
     /// File name, with the BLAKE3.
     pub name: String,
-    /// Size.
+    /// Size in bytes.
     pub bytes: u64,
-    /// What it lists.
+    /// Totals over the part.
     pub counts: End,
 }
 
@@ -248,7 +247,7 @@ impl<W: Write> ManifestWriter<W> {
         self.record(RecordKind::Tablet(tablet))
     }
 
-    /// End the part; `out` is flushed and given back (to be synced, or read again).
+    /// Finishes the part, then flushes and returns `out` for syncing or rereading.
     pub fn finish(mut self) -> Result<(WrittenPart, W)> {
         let counts = self.counts;
         self.record(RecordKind::End(counts))?;
@@ -272,7 +271,7 @@ impl<W: Write> ManifestWriter<W> {
                 Some(RecordKind::Tablet(tablet)) => tablet.tablet_id,
                 Some(RecordKind::Head(_) | RecordKind::End(_)) | None => 0,
             };
-            // It is the same the next time: a snapshot does not change.
+            // Not retryable: the tablet's snapshot does not change.
             return Err(Error::invalid(format!(
                 "tablet {tablet} has so many files that its manifest record needs {length} bytes, more than \
                  {MAX_RECORD_BYTES}: retry after compaction has merged them"

@@ -1,7 +1,7 @@
-//! Reads a manifest part as a stream, one tablet at a time; memory is one record and one chunk of the store.
+//! Streams a manifest part one tablet at a time, buffering one record and one chunk from the store.
 //!
-//! The name carries the BLAKE3 of the whole, so **what [`ManifestReader::next`] gave may only be acted on after it gave
-//! `None`**: that is when the part proved to be what was written. Until then a record is well formed, no more.
+//! The name contains the BLAKE3 of the whole part, so **do not act on records from [`ManifestReader::next`] until it
+//! has returned `None`**. Only then is the checksum verified; before that, a record is merely well formed.
 
 use crate::check_version;
 use crate::format::checksum::Checksum;
@@ -60,7 +60,7 @@ impl ManifestReader {
         })
     }
 
-    /// The next tablet; `None` when the part is read to its end and found to be whole.
+    /// The next tablet; `None` once the whole part has been read and verified.
     pub async fn next(&mut self) -> Result<Option<TabletRecord>> {
         if self.state == State::Start {
             self.start().await?;
@@ -83,7 +83,7 @@ impl ManifestReader {
         Ok(self.next().await?.map(|tablet| (tablet.tablet_id, tablet.encode_to_vec())))
     }
 
-    /// What was read; complete after [`ManifestReader::next`] gave `None`.
+    /// Totals over the records read so far; complete once [`ManifestReader::next`] has returned `None`.
     pub fn counts(&self) -> End {
         self.counts
     }
@@ -153,7 +153,7 @@ impl ManifestReader {
         Ok(self.buffer.split_to(length).freeze())
     }
 
-    /// Read until `length` bytes are there; false at the end of the object.
+    /// Reads until `length` bytes are buffered. Returns false at the end of the object.
     async fn fill(&mut self, length: usize) -> Result<bool> {
         while self.buffer.len() < length {
             let path = &self.path;

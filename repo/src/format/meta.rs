@@ -1,7 +1,7 @@
 //! `__meta_`: the catalog objects of a snapshot, enough to create its tables in another cluster. JSON, UTF-8.
 //!
-//! Fields that format version 1 does not know are ignored when read, so that later releases may add some; what would
-//! change the meaning of a restore needs a new format version. Ids are those of the cluster that made the backup.
+//! Readers ignore unknown fields, so that later releases may add some. A field that changes the meaning of a restore
+//! needs a new format version. Ids are those of the cluster that made the backup.
 
 use crate::format::info::{check_json, is_default, to_json_within};
 use crate::{EXTENDED_SCHEMA_VERSION, FORMAT_VERSION, SNAPSHOT_VERSION, WIDENED_SUM_VERSION};
@@ -10,7 +10,7 @@ use coffer_table::{Column, KeyRange, Schema};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Largest meta anybody reads: about ten million tablets.
+/// Maximum size of a meta, enough for about ten million tablets.
 pub const MAX_META_BYTES: u64 = 512 << 20;
 
 /// All tables of a snapshot.
@@ -18,75 +18,75 @@ pub const MAX_META_BYTES: u64 = 512 << 20;
 pub struct SnapshotMeta {
     /// Format version.
     pub format: u32,
-    /// In name order.
+    /// The tables, sorted by name.
     pub tables: Vec<TableMeta>,
-    /// In name order.
+    /// The views, sorted by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<ViewMeta>,
-    /// That of the job, as in the info, so that no two jobs write the same object. Empty in those of earlier builds.
+    /// The job's pack prefix, as in the info, so that no two jobs write the same object. Empty in older snapshots.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub pack_prefix: String,
 }
 
-/// A view: a query under a name.
+/// A view's definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ViewMeta {
-    /// Id.
+    /// The view id.
     pub id: u64,
-    /// Name.
+    /// The view name.
     pub name: String,
-    /// What the query answers.
+    /// The query's result columns.
     pub columns: Vec<Column>,
-    /// The query, with the database in front of every table.
+    /// The query, with every table name qualified by its database.
     pub query: String,
-    /// COMMENT.
+    /// The view's COMMENT.
     #[serde(default)]
     pub comment: String,
 }
 
-/// A table as it was at the cut, with the partitions that were backed up.
+/// A table's definition at backup time, with the partitions that were backed up.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TableMeta {
-    /// Id.
+    /// The table id.
     pub id: u64,
-    /// Name.
+    /// The table name.
     pub name: String,
-    /// Columns.
+    /// The table's schema.
     pub schema: Schema,
     /// RANGE or LIST partition columns; empty when unpartitioned.
     #[serde(default)]
     pub partition_columns: Vec<String>,
-    /// Whether the partitions are lists.
+    /// Whether the table uses LIST partitioning.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub list: bool,
-    /// Buckets of a new partition; 0: as the partitions there are.
+    /// The bucket count of new partitions; 0 means that of the existing ones.
     #[serde(default, skip_serializing_if = "is_default")]
     pub buckets: u32,
     /// HASH bucket columns; empty for RANDOM.
     #[serde(default)]
     pub bucket_columns: Vec<String>,
-    /// Properties as set.
+    /// The table's properties.
     #[serde(default)]
     pub properties: BTreeMap<String, String>,
-    /// COMMENT.
+    /// The table's COMMENT.
     #[serde(default)]
     pub comment: String,
     /// Whether tablets may have DELETEs in their manifest records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_deletes: bool,
-    /// The statement of SHOW CREATE TABLE, for people.
+    /// The output of SHOW CREATE TABLE, for human readers.
     #[serde(default)]
     pub create_statement: String,
-    /// In id order.
+    /// The partitions, sorted by id.
     pub partitions: Vec<PartitionMeta>,
 }
 
 /// A partition at its pinned version.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PartitionMeta {
-    /// Id.
+    /// The partition id.
     pub id: u64,
-    /// Name.
+    /// The partition name.
     pub name: String,
     /// Key range or list; none when the table is unpartitioned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -95,18 +95,17 @@ pub struct PartitionMeta {
     pub visible_version: u64,
     /// Replicas per tablet.
     pub replication_num: u32,
-    /// Tablet ids in bucket order: their number is the number of buckets.
+    /// The tablet ids in bucket order, one per bucket.
     pub tablets: Vec<u64>,
-    /// Rows, as far as known when the meta was written; the manifests count exactly.
+    /// The row count known when the meta was written. The manifests have the exact count.
     #[serde(default)]
     pub rows: u64,
-    /// Bytes, likewise.
+    /// The size known when the meta was written. The manifests have the exact size.
     #[serde(default)]
     pub bytes: u64,
 }
 
-/// The format version that the info and the meta of a snapshot with these tables need; of each its columns, which ALTER TABLE
-/// may have changed, and whether it had a DELETE.
+/// The format version that a snapshot's info and meta need, given each table's schema and whether it had a DELETE.
 pub fn version_for<'a>(tables: impl IntoIterator<Item = (&'a Schema, bool)>) -> u32 {
     let needed = |(schema, had_deletes): (&Schema, bool)| {
         if schema.is_extended() {
@@ -123,7 +122,7 @@ pub fn version_for<'a>(tables: impl IntoIterator<Item = (&'a Schema, bool)>) -> 
 }
 
 impl SnapshotMeta {
-    /// Refused when it is too large to be read back.
+    /// Fails if the meta would be too large to read back.
     pub fn check_size(&self) -> Result<()> {
         check_json(self, MAX_META_BYTES, "the description of the tables")
     }
@@ -132,12 +131,12 @@ impl SnapshotMeta {
         to_json_within(self, MAX_META_BYTES, "the description of the tables")
     }
 
-    /// The view with this name, case included.
+    /// The view with this name (case-sensitive).
     pub fn view(&self, name: &str) -> Option<&ViewMeta> {
         self.views.iter().find(|view| view.name == name)
     }
 
-    /// The table with this name, case included.
+    /// The table with this name (case-sensitive).
     pub fn table(&self, name: &str) -> Option<&TableMeta> {
         self.tables.iter().find(|table| table.name == name)
     }

@@ -1,15 +1,16 @@
-//! The pack format: header, blobs back to back, trailer that lists them, footer that finds and guards the trailer.
+//! The pack format: a header, contiguous blobs, a trailer that lists them, and a footer that locates and checksums the
+//! trailer.
 //!
 //! ```text
-//! header   16  magic "CFRPACK\n", u32 version, u32 zero
+//! header   16  magic "CFRPACK" 0x0a, u32 version, u32 zero
 //! blobs        their bytes, without gaps, from offset 16 on
 //! trailer  48  per blob: BLAKE3 (32), u64 offset, u64 length
 //! footer   64  u64 trailer offset, u64 number of blobs, BLAKE3 of header + trailer + these 16 bytes, u32 version,
-//!              u32 zero, magic "\nCFRPEND"
+//!              u32 zero, magic 0x0a "CFRPEND"
 //! ```
 //!
-//! Numbers are little endian. A restore never needs the trailer (the manifest says where each blob is); tools that check
-//! or rescue a repository do.
+//! Numbers are little endian. A restore takes blob locations from the manifest; only verification and rescue tools need
+//! the trailer.
 
 use crate::check_version;
 use crate::format::checksum::Checksum;
@@ -17,9 +18,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use coffer_stdx::{Error, Result};
 use serde::{Deserialize, Serialize};
 
-/// Starts every pack.
+/// The magic bytes at the start of every pack.
 pub const MAGIC: &[u8; 8] = b"CFRPACK\n";
-/// Ends every pack.
+/// The magic bytes at the end of every pack.
 pub const END_MAGIC: &[u8; 8] = b"\nCFRPEND";
 /// Bytes before the first blob.
 pub const HEADER_BYTES: u64 = 16;
@@ -27,26 +28,26 @@ pub const HEADER_BYTES: u64 = 16;
 pub const ENTRY_BYTES: u64 = 48;
 /// Bytes after the trailer.
 pub const FOOTER_BYTES: u64 = 64;
-/// Most blobs in one pack, so that a trailer stays below 3 MiB.
+/// Maximum blobs in one pack, so that a trailer is at most 3 MiB.
 pub const MAX_BLOBS: usize = 1 << 16;
 
-/// Where a blob lies in its pack.
+/// A blob's location in its pack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlobEntry {
-    /// Of its bytes.
+    /// The checksum of the blob's bytes.
     pub checksum: Checksum,
-    /// Of its first byte in the pack.
+    /// The offset of the blob's first byte in the pack.
     pub offset: u64,
-    /// Bytes.
+    /// The blob's size in bytes.
     pub length: u64,
 }
 
-/// The size of a pack with so many blobs of so many bytes in all.
+/// The size of a pack with `blobs` blobs that total `blob_bytes`.
 pub fn pack_bytes(blobs: usize, blob_bytes: u64) -> u64 {
     HEADER_BYTES + blob_bytes + blobs as u64 * ENTRY_BYTES + FOOTER_BYTES
 }
 
-/// The header.
+/// Encodes the pack header.
 pub fn header() -> Bytes {
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES as usize);
     bytes.put_slice(MAGIC);
@@ -79,7 +80,7 @@ fn guard(header: &[u8], trailer_and_place: &[u8]) -> Checksum {
     Checksum::finish(&hasher)
 }
 
-/// What the footer says about the trailer.
+/// A parsed footer, which locates the trailer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Footer {
     /// Where the trailer starts.
@@ -118,7 +119,7 @@ pub fn parse_footer(bytes: &[u8], size: u64, name: &str) -> Result<Footer> {
     Ok(Footer { trailer_offset, blobs, checksum: Checksum::from(array(bytes, 16)), place: array(bytes, 0) })
 }
 
-/// Read the trailer that `footer` speaks of, and check it together with the header.
+/// Parses the trailer that `footer` locates, and verifies it together with the header.
 pub fn parse_trailer(header: &[u8], trailer: &[u8], footer: &Footer, name: &str) -> Result<Vec<BlobEntry>> {
     let broken = |what: &str| Error::corrupt(format!("pack '{name}': {what}"));
     if header.len() as u64 != HEADER_BYTES || trailer.len() as u64 != footer.blobs * ENTRY_BYTES {
@@ -169,7 +170,7 @@ mod tests {
         pack
     }
 
-    /// Everything a checking tool does.
+    /// Verifies a whole pack, as a checking tool would.
     fn verify(pack: &[u8]) -> Result<Vec<BlobEntry>> {
         let size = pack.len() as u64;
         let footer_at = pack.len().saturating_sub(FOOTER_BYTES as usize);

@@ -1,21 +1,21 @@
-//! Which blobs share a pack: pure, in the order given, so that the files of a tablet stay together and a restore reads
-//! them with few long requests.
+//! Groups blobs into packs. Pure. The order is preserved, so that a tablet's files stay together and a restore reads
+//! them with a few long requests.
 
 use crate::format::pack::MAX_BLOBS;
 
-/// Pack size aimed at.
+/// The default target size of a pack.
 pub const DEFAULT_TARGET_BYTES: u64 = 64 << 20;
 
 /// Groups of indices into the list of blobs; each group is one pack.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PackPlan {
-    /// Packs; no blob is missing or twice, none is empty.
+    /// The packs. Each blob is in exactly one, and none is empty.
     pub packs: Vec<Vec<usize>>,
 }
 
 impl PackPlan {
-    /// Fill packs up to `target` bytes in order. A blob of at least `target` bytes is a pack of its own; the pack being
-    /// filled goes on after it.
+    /// Fills packs in order, up to `target` bytes. A blob of at least `target` bytes gets its own pack, without closing
+    /// the current one.
     pub fn new(sizes: impl IntoIterator<Item = u64>, target: u64) -> PackPlan {
         let mut packs = Vec::new();
         let (mut open, mut open_bytes) = (Vec::new(), 0_u64);

@@ -1,7 +1,8 @@
-//! Decides whether an entry that Coffer did not write under its present name may be a snapshot. Pure.
+//! Decides whether a renamed or foreign entry in a repository may be a snapshot. Pure.
 //!
-//! Copy tools and people rename, move and link the folders of a repository. Whatever may be a snapshot and cannot be read is
-//! a [`Stray`], and no pack is deleted while there is one. What desktops and storage tools leave behind is litter.
+//! Copy tools and people rename, move and link a repository's folders. An unreadable entry that may be a snapshot is a
+//! [`Stray`], and no pack is deleted while one exists. Files that desktops and storage tools leave behind are *litter*
+//! and are ignored.
 
 use crate::format::layout::{Layout, ObjectKind, SNAPSHOT_PREFIX, SnapshotObject, timestamp_in};
 use coffer_store::Entry;
@@ -42,20 +43,20 @@ const LITTER: [&str; 27] = [
 const LITTER_PREFIXES: [&str; 4] = [".fuse_hidden", ".nfs", ".smbdelete", ".trash"];
 const LITTER_SUFFIXES: [&str; 4] = [".crc", "_$folder$", "zone.identifier", "com.dropbox.attrs"];
 
-/// Something in a repository that may be a snapshot or a hold, and cannot be read as one.
+/// A repository entry that may be a snapshot or a hold, but cannot be read as one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stray {
-    /// Its path below the location.
+    /// The entry's path below the location.
     pub path: String,
-    /// The name of the top-level entry that it is or lies in, without the prefix of snapshot folders.
+    /// The name of the top-level entry that contains it (or is it), without the snapshot folder prefix.
     pub name: String,
     /// What is wrong, and what to do.
     pub problem: String,
 }
 
 impl Stray {
-    /// `kind` says what it may be, such as "a snapshot".
+    /// `kind` describes what the entry may be, such as "a snapshot".
     pub(crate) fn new(layout: &Layout, path: &str, kind: &str, reason: &str) -> Stray {
         let top = layout.below_root(path).split('/').next().unwrap_or_default();
         Stray {
@@ -81,10 +82,11 @@ impl Stray {
     }
 }
 
-/// Whether a path below the root is litter, or lies in it.
+/// Whether a path below the root is, or is inside, a file or folder that an OS or tool left behind.
 pub(crate) fn is_litter(path: &str) -> bool {
     path.to_lowercase().split('/').any(|name| {
-        // macOS stores the attributes of `x` in `._x`. A name of Coffer's with only a dot in front was hidden, not added.
+        // macOS stores the attributes of `x` in `._x`. But a Coffer name with a leading dot is a hidden snapshot
+        // object, not litter.
         let is_apple_double = name.starts_with("._") && !SNAPSHOT_MARKS.iter().any(|mark| name[1..].starts_with(mark));
         is_apple_double
             || LITTER.contains(&name)
@@ -93,7 +95,7 @@ pub(crate) fn is_litter(path: &str) -> bool {
     })
 }
 
-/// Whether nothing is known about what the entry holds.
+/// Whether the entry's content is unknown.
 pub(crate) fn is_opaque(entry: &Entry) -> bool {
     !matches!(entry, Entry::Object(_) | Entry::Folder(_) | Entry::Unreadable { is_leaf: true, .. })
 }
@@ -104,7 +106,8 @@ pub(crate) fn may_be_snapshot(folder: &str, entry: &Entry) -> bool {
     is_opaque(entry) || SNAPSHOT_MARKS.iter().any(|mark| name.contains(mark))
 }
 
-/// The first of the `foreign` entries in the `folder` of a label that may belong to a snapshot. `objects` are the others.
+/// The first of the `foreign` entries in a label's `folder` that may belong to a snapshot. `objects` are the folder's
+/// recognized entries.
 pub(crate) fn first_in_label<'a>(folder: &str, objects: &[&SnapshotObject], foreign: &'a [Entry]) -> Option<&'a Entry> {
     let with = |kinds: &[ObjectKind]| -> BTreeSet<&String> {
         objects.iter().filter(|object| kinds.contains(&object.kind)).map(|object| &object.timestamp).collect()

@@ -24,7 +24,7 @@ impl Repository {
         self.put_small(&path, GUARD.to_vec()).await
     }
 
-    /// Removes the guard if nothing but drop markers is left of the snapshot.
+    /// Removes the guard if only drop markers remain of the snapshot.
     pub(crate) async fn remove_unused_guard(&self, snapshot: &SnapshotId) -> Result<()> {
         if self.objects_of(snapshot).await?.iter().all(|object| object.kind == ObjectKind::Drop) {
             self.delete(self.guard_path(snapshot), false).await?;

@@ -1,6 +1,7 @@
 //! Holds protect a snapshot from DROP SNAPSHOT and retention on every cluster.
 //!
-//! Setting a hold writes it and then looks for a drop marker. A drop writes its marker and then looks for a hold.
+//! Setting a hold writes it and then checks for a drop marker. A drop writes its marker and then checks for a hold, so
+//! at least one sees the other.
 
 use crate::format::layout::{ObjectKind, SnapshotId, timestamp_in};
 use crate::format::stray::{Stray, is_opaque};
@@ -30,14 +31,14 @@ impl Repository {
         Ok(objects.iter().filter_map(|object| self.layout.parse_hold(&object.path)).collect())
     }
 
-    /// What may be a hold and cannot be read as one.
+    /// The unreadable or misnamed entries that may be holds.
     pub(crate) async fn stray_holds(&self, top: &TopLevel) -> Result<Vec<Stray>> {
         let mut entries = self.possible_holds(top).await?;
         entries.retain(|entry| self.hold_of(entry).is_none());
         Ok(entries.iter().map(|entry| Stray::of(&self.layout, entry, "a hold")).collect())
     }
 
-    /// Refuses if a hold of this snapshot may have been renamed or be unreadable, or if the snapshot was renamed under its hold.
+    /// Fails if this snapshot may have a renamed or unreadable hold, or if the snapshot was renamed while on hold.
     pub(crate) async fn check_no_stray_hold(&self, snapshot: &SnapshotId) -> Result<()> {
         let top = self.top_level().await?;
         let may_be_its = |entry: &Entry| match self.hold_of(entry) {
@@ -58,7 +59,7 @@ impl Repository {
         self.layout.parse_hold(entry.path()).filter(|_| matches!(entry, Entry::Object(_)))
     }
 
-    /// The entries with a timestamp or with unknown content in the folder of holds, and in renamed copies of it.
+    /// The entries of the holds folder, and of renamed copies of it, that have a timestamp or unknown content.
     async fn possible_holds(&self, top: &TopLevel) -> Result<Vec<Entry>> {
         let (folder, mut found) = (self.layout.holds(), Vec::new());
         for entry in top.foreign.iter().filter(|entry| entry.path().to_lowercase().starts_with(&folder.to_lowercase()))
@@ -73,7 +74,7 @@ impl Repository {
         Ok(found)
     }
 
-    /// `Conflict` while the snapshot is being dropped, `NotFound` afterwards.
+    /// Fails with `Conflict` while the snapshot is being dropped, and with `NotFound` afterwards.
     pub(crate) async fn check_not_dropped(&self, snapshot: &SnapshotId) -> Result<()> {
         let objects = self.objects_of(snapshot).await?;
         if objects.iter().any(|object| object.kind == ObjectKind::Drop) {

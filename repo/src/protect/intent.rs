@@ -1,8 +1,9 @@
-//! Deletion intents keep a remover and a committing backup from missing each other.
+//! Deletion intents prevent races between a remover (a drop or prune) and a committing backup.
 //!
-//! A remover writes an intent, then reads all infos, and deletes only what the intent lists and no info references. A backup
-//! writes its info, then reads the intents, and then checks that its objects exist. An intent never expires, because its
-//! writer may only be paused: others remove it once everything that it lists is gone.
+//! A remover writes an intent, then reads all infos, and deletes only objects that the intent lists and no info
+//! references. A backup writes its info, then reads the intents, and then checks that its objects exist. An intent
+//! never expires, because its writer may only be paused: other removers delete it once everything that it lists is
+//! gone.
 
 use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
@@ -15,13 +16,13 @@ use coffer_store::ObjectInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// No job runs this long, so what an unfinished one left may be removed afterwards.
+/// The age at which an unfinished job's objects may be removed, because no job runs this long.
 pub(crate) const ABANDONED_MS: u64 = 7 * 86_400_000;
 /// Entries per list in one stored intent. A larger deletion writes several.
 const ENTRIES_PER_INTENT: usize = 20_000;
 const MAX_INTENT_BYTES: u64 = 16 << 20;
 
-/// What may be deleted at any moment.
+/// A deletion intent: objects that may be deleted at any moment.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Intent {
     /// Whole pack folders.
@@ -29,14 +30,14 @@ pub(crate) struct Intent {
     pub(crate) packs: BTreeSet<PackId>,
     /// Paths of manifest parts and metas.
     pub(crate) objects: BTreeSet<String>,
-    /// It covers an uncommitted job, which could resume and write the same paths again.
+    /// Whether the intent covers an uncommitted job, which could resume and write the same paths again.
     pub(crate) unfinished: bool,
 }
 
 #[derive(Serialize, Deserialize)]
 struct StoredIntent {
     format: u32,
-    /// Keeps equal intents of two removers apart.
+    /// Gives identical intents from two removers different names.
     nonce: PackPrefix,
     #[serde(flatten)]
     intent: Intent,
@@ -118,11 +119,12 @@ impl Repository {
         Ok(true)
     }
 
-    /// Empty if it was removed meanwhile. A damaged one counts as empty too, or it would stop all backups for good.
+    /// Reads an intent; empty if it was removed meanwhile, or if it is damaged (it would otherwise block backups
+    /// forever).
     async fn read_intent(&self, path: &str) -> Result<Intent> {
         let bytes = match if_present(self.read_small(path, MAX_INTENT_BYTES).await) {
             Ok(None) => return Ok(Intent::default()),
-            // It failed decryption, and now fails the checksum.
+            // Treat a failed decryption as empty content, which then fails the checksum below.
             Err(error) if error.kind() == ErrorKind::Corrupt => Default::default(),
             read => read?.unwrap_or_default(),
         };

@@ -9,7 +9,8 @@ use crate::repository::{Repository, put_key};
 use coffer_stdx::{Error, Result};
 
 impl Repository {
-    /// The path and problem of each damaged key object, or of the folder `keys` if there is none. Empty for a plain repository.
+    /// The path and problem of each damaged key object, or of the `keys` folder if there is no key object. Empty for a
+    /// plain repository.
     pub async fn check_keys(&self) -> Result<Vec<(String, Error)>> {
         let Some(master) = self.master_key() else { return Ok(Vec::new()) };
         let keys = read_keys(&*self.store, &self.layout).await?;
@@ -32,7 +33,8 @@ impl Repository {
         Ok(problems)
     }
 
-    /// Makes `new` the only passphrase, without rewriting data. Also replaces damaged or missing key objects. Returns warnings.
+    /// Makes `new` the only passphrase, without rewriting data, and replaces damaged or missing key objects. Returns
+    /// warnings.
     pub async fn change_passphrase(&self, new: &Credential) -> Result<Vec<String>> {
         let (Some(master), Credential::Passphrase(passphrase)) = (self.master_key(), new) else {
             return Err(Error::invalid(format!(

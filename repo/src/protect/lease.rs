@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 const MAX_LEASE_BYTES: u64 = 1 << 20;
 /// The duration assumed for a lease that cannot be parsed.
 const UNREADABLE_LEASE_MS: u64 = 86_400_000;
-/// What the names of the leases of jobs contain.
+/// Substrings that identify the names of job leases.
 const NAME_MARKS: [&str; 2] = ["backup-", "restore-"];
 
 /// The content of `leases/<name>`.
@@ -28,7 +28,7 @@ pub struct Lease {
     pub holder: String,
     /// The lease expires this long after its last write, by the store's clock.
     pub duration_ms: u64,
-    /// What a backup is creating.
+    /// The snapshot that a backup is creating.
     pub writes: Option<NewSnapshot>,
     /// The bases of a backup, or the source of a restore.
     pub reads: Vec<SnapshotId>,
@@ -37,9 +37,9 @@ pub struct Lease {
 /// The objects of a running backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewSnapshot {
-    /// Locates its manifest parts and meta.
+    /// The snapshot's id, which locates its manifest parts and meta.
     pub snapshot: SnapshotId,
-    /// Locates its packs.
+    /// The prefix of its packs.
     pub pack_prefix: PackPrefix,
 }
 
@@ -50,21 +50,20 @@ struct StoredLease<T> {
     lease: T,
 }
 
-/// A lease in the repository.
 #[derive(Debug)]
 pub(crate) struct FoundLease {
     pub(crate) path: String,
     pub(crate) content: Result<Lease>,
-    /// Zero once it has expired.
+    /// The time left on the lease; zero once it has expired.
     pub(crate) remaining_ms: u64,
 }
 
 /// The cluster that is about to delete something.
 #[derive(Debug, Clone, Default)]
 pub struct Remover {
-    /// Its clock. Used for lease expiry only in a dry run, because reading the store's clock takes a write.
+    /// The cluster's clock. Used for lease expiry only in a dry run, because reading the store's clock takes a write.
     pub now_ms: u64,
-    /// The lease names of its own jobs that have ended. They count as expired.
+    /// The lease names of the cluster's own ended jobs, which count as expired.
     pub ended_leases: BTreeSet<String>,
 }
 
@@ -80,7 +79,7 @@ impl Repository {
         self.delete_all(vec![self.layout.lease(name)]).await
     }
 
-    /// Reads all leases. `clock` caches the store's time, which is fetched only if there is a lease to judge.
+    /// Reads all leases. `clock` caches the store's time, which is fetched only if there is a lease to check.
     pub(crate) async fn leases(&self, remover: &Remover, clock: &mut Option<u64>) -> Result<Vec<FoundLease>> {
         let mut found = Vec::new();
         for entry in self.small_entries(&self.layout.leases()).await? {
@@ -90,7 +89,7 @@ impl Repository {
             let object = match entry {
                 Entry::Object(object) => object,
                 Entry::Unreadable { reason, .. } if may_be_lease => {
-                    // Its age is unknown.
+                    // The lease's age is unknown, so it never expires.
                     found.push(FoundLease { path, content: Err(Error::invalid(reason)), remaining_ms: u64::MAX });
                     continue;
                 }
@@ -117,7 +116,8 @@ impl Repository {
         Ok(found)
     }
 
-    /// The store's clock, read from a probe. The probe is an expired lease, so PRUNE removes one that a crash leaves.
+    /// The store's current time, read from the modification time of a probe object. The probe is an expired lease, so
+    /// PRUNE removes one that a crash leaves.
     pub(crate) async fn store_time(&self, cache: &mut Option<u64>) -> Result<u64> {
         if let Some(now_ms) = *cache {
             return Ok(now_ms);

@@ -1,4 +1,4 @@
-//! What keeps snapshots and packs from being deleted or lost: leases, deletion intents, guards, holds, Object Lock and keys.
+//! Protects snapshots and packs from deletion or loss: leases, deletion intents, guards, holds, Object Lock and keys.
 
 pub(crate) mod guard;
 pub(crate) mod hold;

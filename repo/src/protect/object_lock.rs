@@ -1,12 +1,13 @@
 //! S3 Object Lock for snapshots.
 //!
-//! A backup locks its objects when it commits, so a failed upload leaves nothing locked. It extends the locks of the packs
-//! that it reuses, and locks its info last: a locked info implies that everything it needs is locked at least as long.
+//! A backup locks its objects when it commits, so a failed upload leaves nothing locked. It extends the locks of the
+//! packs that it reuses, and locks its info last: a locked info implies that everything it needs is locked at least as
+//! long.
 //!
-//! `__repo_info` is locked with every snapshot. Removers read its lock to learn that the repository uses Object Lock, so a
-//! cluster that attached without the property does not hide locked objects behind delete markers either.
-//! S3 shows no lock to credentials that may not read it, so an ordinary object, the lock probe, records the use of Object Lock
-//! too. Where that exists and locks are hidden, nothing is removed.
+//! `__repo_info` is locked with every snapshot. Drops and prunes read its lock to learn that the repository uses Object
+//! Lock, so that even a cluster that attached without the property does not hide locked objects behind delete markers.
+//! S3 hides locks from credentials that may not read them, so an ordinary object, the lock probe, also records the use
+//! of Object Lock. If the probe exists and locks are hidden, nothing is removed.
 
 use crate::crypto::MAX_KEY_OBJECT_BYTES;
 use crate::crypto::unlock::read_keys;
@@ -28,8 +29,8 @@ fn weaker_lock(path: &str) -> Error {
     ))
 }
 
-/// Proves that a location supports Object Lock with these credentials, and leaves nothing behind that is locked.
-/// S3 refuses a date in the past, so the probe is locked for `PROBE_LOCK_MS` and deleted afterwards.
+/// Checks that a location supports Object Lock with these credentials, leaving no locked object behind. S3 rejects a
+/// date in the past, so the probe is locked for `PROBE_LOCK_MS` and deleted afterwards.
 pub async fn probe_object_lock(store: &dyn Store, name: &str) -> Result<()> {
     const PROBE_LOCK_MS: u64 = 4_000;
     const POLL: std::time::Duration = std::time::Duration::from_millis(500);
@@ -55,19 +56,19 @@ pub async fn probe_object_lock(store: &dyn Store, name: &str) -> Result<()> {
         }
         tokio::time::sleep(POLL).await;
     }
-    // The bucket's default retention holds it.
+    // The bucket's default retention keeps the probe locked, so only add a delete marker.
     store.delete(&path, false).await.context(|| format!("delete '{path}'"))
 }
 
 impl Repository {
-    /// Locks the snapshots that this handle commits.
+    /// Makes this handle lock the snapshots that it commits.
     pub fn with_object_lock(mut self, object_lock: Option<ObjectLock>) -> Repository {
         self.object_lock = object_lock;
         self.purges |= object_lock.is_some();
         self
     }
 
-    /// Whether this handle locks the snapshots that it commits.
+    /// The Object Lock settings for the snapshots that this handle commits, if any.
     pub fn object_lock(&self) -> Option<ObjectLock> {
         self.object_lock
     }
@@ -88,7 +89,7 @@ impl Repository {
         let state = self.lock_state(&info).await?;
         let lock_support = match state.retention {
             Some(_) => LockSupport::Visible,
-            // `__repo_info` may be older than the bucket's versioning, which the probe never is.
+            // Check the probe first: unlike the probe, `__repo_info` may predate the bucket's versioning.
             None => match self.lock_support_of(&probe).await? {
                 Some(support) => support,
                 None => self.lock_support_of(&info).await?.unwrap_or(LockSupport::Absent),
@@ -107,10 +108,11 @@ impl Repository {
         Ok(aware)
     }
 
-    /// `None` if the object does not exist.
+    /// Reads the lock support at `path`; `None` if the object does not exist.
     async fn lock_support_of(&self, path: &str) -> Result<Option<LockSupport>> {
         match if_present(self.store.lock_support(path).await) {
-            // A broker of an earlier release cannot tell, so a repository that uses Object Lock must show a lock.
+            // An older broker cannot report lock support. If the repository uses Object Lock but shows no lock, assume
+            // that locks are hidden.
             Err(error) if error.kind() == ErrorKind::NotSupported => {
                 let is_hidden = !self.purges && self.exists(&self.layout.lock_probe()).await?;
                 Ok(Some(if is_hidden { LockSupport::Hidden } else { LockSupport::Absent }))
@@ -119,7 +121,7 @@ impl Repository {
         }
     }
 
-    /// Set if a lock that Coffer has no record of would have gone unnoticed.
+    /// A warning if these credentials could not see a lock that was set outside Coffer.
     pub(crate) fn hidden_locks_warning(&self) -> Option<String> {
         (self.lock_support == LockSupport::Hidden).then(|| {
             "The bucket is versioned and these credentials lack s3:GetObjectRetention, so locks were not checked. A locked \
@@ -134,7 +136,7 @@ impl Repository {
 
     async fn lock_state(&self, path: &str) -> Result<LockState> {
         match if_present(self.store.lock_state(path).await) {
-            // A broker from before Object Lock.
+            // The broker predates Object Lock support.
             Err(error) if error.kind() == ErrorKind::NotSupported && !self.purges => Ok(LockState::default()),
             state => Ok(state.context(|| format!("read the lock of '{path}'"))?.unwrap_or_default()),
         }
@@ -191,7 +193,8 @@ impl Repository {
         self.lock_shared(&self.layout.repo_info(), retention).await?;
         if self.is_encrypted() {
             for (path, _) in read_keys(&*self.store, &self.layout).await? {
-                // A passphrase change may remove it meanwhile. That locks the new one like `__repo_info`.
+                // A passphrase change may remove the key object meanwhile. That change gives the new key object the
+                // same lock as `__repo_info`.
                 if_present(self.lock_shared(&path, retention).await)?;
             }
         }
@@ -208,7 +211,7 @@ impl Repository {
         Ok(())
     }
 
-    /// Locks an object. Returns its governance lock if compliance was wanted and the service kept the mode.
+    /// Locks an object. Returns its lock if compliance mode was requested but the service kept governance mode.
     async fn lock_object(&self, path: &str, wanted: Retention) -> Result<Option<Retention>> {
         self.store.lock(path, wanted).await.context(|| format!("lock '{path}'"))?;
         match wanted.mode {
@@ -221,7 +224,8 @@ impl Repository {
         Ok(self.lock_state(path).await?.retention.filter(|found| found.mode == LockMode::Governance))
     }
 
-    /// Locks `__repo_info` or a key object. If its lock is too weak, a new version of it gets the stronger one.
+    /// Locks `__repo_info` or a key object. If its existing lock is too weak, writes a new object version and locks
+    /// that.
     async fn lock_shared(&self, path: &str, wanted: Retention) -> Result<()> {
         let Some(weaker) = self.lock_object(path, wanted).await? else { return Ok(()) };
         let bytes = self.read_small(path, MAX_REPO_INFO_BYTES.max(MAX_KEY_OBJECT_BYTES)).await?;
@@ -241,7 +245,7 @@ impl Repository {
         Ok(concurrently(packs, check).await?.into_iter().flatten().collect())
     }
 
-    /// Locks an object that was written outside a backup, such as a repaired pack, as long as the newest snapshot.
+    /// Locks an object written outside a backup, such as a repaired pack, for as long as the newest snapshot is locked.
     pub(crate) async fn lock_like_newest(&self, path: &str) -> Result<()> {
         let Some(retention) = self.lock_state(&self.layout.repo_info()).await?.retention else { return Ok(()) };
         // S3 refuses a date in the past, so a lock that is about to expire is not copied.

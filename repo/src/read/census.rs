@@ -1,4 +1,4 @@
-//! Lists the snapshot folders of a repository, and accounts for everything else that it finds; see [`crate::format::stray`].
+//! Lists a repository's snapshot folders and classifies all other entries; see [`crate::format::stray`].
 
 use crate::format::layout::{SnapshotObject, repository_of};
 use crate::format::stray::{self, Stray};
@@ -10,20 +10,18 @@ use coffer_store::Entry;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use std::collections::BTreeSet;
 
-/// Entries of an unknown folder that are searched for snapshots. A larger folder counts as a stray.
+/// Maximum entries of an unknown folder to search for snapshots. A larger folder counts as a stray.
 const MAX_SEARCHED_ENTRIES: usize = 100_000;
 const SNAPSHOT: &str = "a snapshot";
 
-/// The top level of a repository.
 #[derive(Debug, Default)]
 pub(crate) struct TopLevel {
-    /// In order.
+    /// The labels that have a folder, sorted.
     pub(crate) labels: Vec<String>,
-    /// What Coffer does not write there, except litter.
+    /// Entries that Coffer did not write, except OS and tool litter such as `.DS_Store`.
     pub(crate) foreign: Vec<Entry>,
 }
 
-/// The folder of a label.
 #[derive(Debug, Default)]
 pub(crate) struct LabelFolder {
     pub(crate) label: String,
@@ -38,7 +36,7 @@ pub(crate) struct Census {
 }
 
 impl Repository {
-    /// One listing, which does not walk the packs.
+    /// Lists the top level with one request, without walking the packs.
     pub(crate) async fn top_level(&self) -> Result<TopLevel> {
         let (layout, mut top) = (&self.layout, TopLevel::default());
         for entry in self.entries_in(layout.root(), false).await? {
@@ -56,7 +54,7 @@ impl Repository {
         Ok(top)
     }
 
-    /// One listing.
+    /// Lists a label's folder with one request.
     pub(crate) async fn label_folder(&self, label: &str) -> Result<LabelFolder> {
         let (folder, mut objects, mut foreign) = (self.layout.snapshot_folder(label), Vec::new(), Vec::new());
         for entry in self.entries_in(&folder, true).await? {
@@ -82,7 +80,7 @@ impl Repository {
         Ok(Census { folders, strays })
     }
 
-    /// Everything, including the strays among holds.
+    /// Lists all snapshot folders and strays of the repository, including strays among the holds.
     pub(crate) async fn full_census(&self) -> Result<Census> {
         let top = self.top_level().await?;
         let mut census = self.census(&top, "").await?;
@@ -93,7 +91,7 @@ impl Repository {
         Ok(census)
     }
 
-    /// One label. The top level is listed only if its folder is empty.
+    /// Lists the folder and strays of one label. The top level is listed only if the label's folder is empty.
     pub(crate) async fn census_of(&self, label: &str) -> Result<Census> {
         let folder = self.label_folder(label).await?;
         let mut strays = Vec::from_iter(folder.stray.clone());
@@ -104,7 +102,8 @@ impl Repository {
         Ok(Census { folders: vec![folder], strays })
     }
 
-    /// What may be a snapshot or a hold and cannot be read. No pack is deleted while there is any. One listing per label.
+    /// The unreadable entries that may be snapshots or holds; while any exists, no pack is deleted. Costs one listing
+    /// per label.
     pub async fn strays(&self) -> Result<Vec<Stray>> {
         Ok(self.full_census().await?.strays)
     }

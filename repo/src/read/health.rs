@@ -1,7 +1,7 @@
-//! The health record: what verifications have found, for SHOW SNAPSHOT and for backups on every cluster.
+//! The health record, which stores verification results for SHOW SNAPSHOT and for backups on every cluster.
 //!
-//! A writer merges all records, stores the result under a new name, and then deletes the ones it merged. Concurrent writers
-//! leave one record each, and readers take the union, so known damage is never lost.
+//! A writer merges all records, stores the result under a new name, and then deletes the ones it merged. Concurrent
+//! writers leave one record each, and readers take the union, so known damage is never lost.
 
 use crate::FORMAT_VERSION;
 use crate::format::checksum::Checksum;
@@ -15,12 +15,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const MAX_RECORD_BYTES: u64 = 64 << 20;
-/// Damaged packs in one record.
 const MAX_RECORDED_PACKS: usize = 100_000;
-/// How often a reader starts again because a writer replaced the records.
+/// Maximum read attempts when a concurrent writer replaces the records.
 const READ_ATTEMPTS: u32 = 8;
 
-/// What is wrong with one pack.
+/// The damage in one pack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackDamage {
     /// The pack.
@@ -43,9 +42,9 @@ impl PackDamage {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SnapshotHealth {
-    /// When a verification of any kind last covered it.
+    /// When a verification of any kind last covered the snapshot.
     pub checked_ms: u64,
-    /// Every byte of it has been read since this time.
+    /// Every byte of the snapshot has been read since this time.
     pub verified_ms: u64,
     /// Describes damage to its info, meta or manifests.
     #[serde(skip_serializing_if = "is_default")]
@@ -83,7 +82,7 @@ pub(crate) struct Health {
 #[derive(Serialize, Deserialize)]
 struct Record {
     format: u32,
-    /// Keeps equal records of two writers apart.
+    /// Gives identical records from two writers different names.
     nonce: PackPrefix,
     replaces: BTreeSet<Checksum>,
     packs: Vec<PackDamage>,
@@ -103,7 +102,7 @@ impl Health {
         self.sources.append(&mut self.corrupt);
     }
 
-    /// `None` stands for a corrupt record.
+    /// Merges the stored records. `None` stands for a corrupt record.
     fn of(records: BTreeMap<Checksum, Option<Record>>) -> Health {
         let replaced: BTreeSet<Checksum> =
             records.values().flatten().flat_map(|record| record.replaces.iter().copied()).collect();
@@ -138,7 +137,7 @@ impl Repository {
             match self.read_record(&object.path, name).await {
                 Ok(record) => drop(records.insert(name, Some(record))),
                 Err(error) if error.kind().is_transient() || error.kind() == ErrorKind::NotFound => return Err(error),
-                // Backups must go on. The next verification reports it.
+                // An unreadable record must not block backups. The next verification reports it.
                 Err(error) => {
                     tracing::warn!(%error, "ignoring unreadable verification results");
                     records.extend((error.kind() == ErrorKind::Corrupt).then_some((name, None)));

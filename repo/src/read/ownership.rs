@@ -7,12 +7,12 @@
 use crate::format::layout::{ObjectKind, PackId, PackPrefix, SnapshotObject};
 use std::collections::BTreeSet;
 
-/// What an object's content says about the job that wrote it.
+/// Clues in an object's content about the job that wrote it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Evidence {
-    /// Pack prefixes of the job that wrote it.
+    /// Pack prefixes of the job that wrote the object.
     pub(crate) jobs: BTreeSet<PackPrefix>,
-    /// Other jobs whose packs an info says it uses.
+    /// For an info: the other jobs whose packs the snapshot uses.
     pub(crate) shared: BTreeSet<PackPrefix>,
     /// File names that an info or a drop marker lists.
     pub(crate) names: BTreeSet<String>,
@@ -22,16 +22,16 @@ pub(crate) struct Evidence {
     pub(crate) packs: BTreeSet<PackId>,
 }
 
-/// An object that was read.
+/// A snapshot object with the ownership evidence read from it.
 #[derive(Debug, Clone)]
 pub(crate) struct Surveyed {
     pub(crate) object: SnapshotObject,
-    /// Its checksum does not match. `evidence` then holds only what could be salvaged.
+    /// Whether the object's checksum does not match. `evidence` then holds only what could be salvaged.
     pub(crate) damaged: bool,
     pub(crate) evidence: Evidence,
 }
 
-/// Whose objects are wanted.
+/// The job or snapshot whose objects are to be selected.
 #[derive(Debug)]
 pub(crate) enum Owner {
     /// A job of this cluster, described by its catalog record.
@@ -40,7 +40,7 @@ pub(crate) enum Owner {
     Snapshot { expired: bool },
 }
 
-/// What may be deleted.
+/// The objects that belong to the owner and may be deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Owned<'a> {
     /// Jobs whose pack folders belong to the owner.
@@ -55,7 +55,7 @@ impl Owned<'_> {
 }
 
 impl Surveyed {
-    /// Whether it is an info or a drop marker, which speak for a whole job.
+    /// Whether the object is an info or a drop marker, each of which represents a whole job.
     pub(crate) fn is_root(&self) -> bool {
         matches!(self.object.kind, ObjectKind::Info | ObjectKind::Drop)
     }
@@ -84,7 +84,7 @@ pub(crate) fn decide(folder: &[Surveyed], owner: Owner) -> Owned<'_> {
         Owner::Snapshot { expired } => claim_of_snapshot(folder, expired),
     };
     let mut others = Evidence::default();
-    // Roots come first because they name metas.
+    // Process infos and drop markers first, because they reference metas.
     for found in folder.iter().filter(|found| found.is_root()).chain(folder.iter().filter(|found| found.is_meta())) {
         if found.matches(&claim) { claim.include(found) } else { others.include(found) }
     }
@@ -103,7 +103,7 @@ pub(crate) fn decide(folder: &[Surveyed], owner: Owner) -> Owned<'_> {
     Owned { objects: folder.iter().filter(is_owned).collect(), jobs: claim.jobs }
 }
 
-/// Identifies the job that DROP SNAPSHOT refers to.
+/// Collects the evidence that identifies the job whose snapshot DROP SNAPSHOT targets.
 fn claim_of_snapshot(folder: &[Surveyed], expired: bool) -> Evidence {
     let roots = || folder.iter().filter(|found| found.is_root());
     // An intact info next to a damaged or half-dropped snapshot may be another cluster's backup.

@@ -1,4 +1,4 @@
-//! Which repositories lie at a location.
+//! Finds the repositories at a storage location.
 
 use crate::format::layout::{Layout, REPO_INFO, check_name, repository_of};
 use crate::repository::objects::unless_transient;
@@ -8,7 +8,7 @@ use coffer_store::{Entry, PutOptions, Store, from_bytes};
 use futures::TryStreamExt;
 use std::time::Duration;
 
-/// Entries of a location that are looked at: a location may hold much else, and then a name must be given.
+/// Maximum entries of a location to scan. A location with more needs an explicit repository name.
 const MAX_ENTRIES: usize = 100_000;
 
 /// The names of all repositories directly at the location of `store`, in order. One listing of one level.
@@ -33,7 +33,7 @@ pub async fn repositories_at(store: &dyn Store) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// If `location`, which `store` reaches, is a repository's own folder or lies inside one, says so and what to give instead.
+/// If `location` is a repository's own folder or inside one, returns a message that says so and what to use instead.
 pub async fn misplaced(store: &dyn Store, location: &str) -> Result<Option<String>> {
     let names_repository = |segment: &str| repository_of(segment).is_some_and(|name| check_name(name).is_ok());
     let segments: Vec<&str> = location.split('/').collect();
@@ -44,7 +44,8 @@ pub async fn misplaced(store: &dyn Store, location: &str) -> Result<Option<Strin
             segments[..at].join("/")
         )));
     }
-    // A link or a mount point may have any name. Other errors show when the location is used.
+    // Also check the content, because a link or mount point may have any name. Other errors surface when the location
+    // is used.
     Ok(unless_transient(store.stat(REPO_INFO).await).context(|| "look at the location")?.ok().map(|_| {
         format!(
             "the location is a repository's own folder, because it holds {REPO_INFO}; give the folder that contains \

@@ -1,4 +1,4 @@
-//! Which snapshots a repository has, and reading what describes one.
+//! Lists a repository's snapshots and reads their metadata.
 
 use crate::NEWEST_SNAPSHOT_VERSION;
 use crate::format::checksum::Checksum;
@@ -15,17 +15,17 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 
-/// Most snapshots (or unfinished ones) that a listing holds.
+/// Maximum snapshots, including unfinished ones, in a listing.
 pub const MAX_SNAPSHOTS: usize = 1_000_000;
-/// Folders of labels listed, and infos read, at once.
+/// Maximum concurrent label listings and info reads.
 const AT_ONCE: usize = 32;
 
 /// A snapshot in a listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotEntry {
-    /// Label.
+    /// The snapshot's label.
     pub label: String,
-    /// Timestamp.
+    /// The snapshot's timestamp.
     pub timestamp: String,
     /// Whether it can be restored.
     pub status: SnapshotStatus,
@@ -34,24 +34,24 @@ pub struct SnapshotEntry {
 /// Whether a snapshot can be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SnapshotStatus {
-    /// Its info is there.
+    /// The snapshot's info exists.
     Complete,
-    /// A job is still writing it, or left it behind.
+    /// A job is still writing the snapshot, or abandoned it.
     Incomplete,
     /// More than one info: two clusters used the same label in the same second, and one is withdrawing.
     Contested,
 }
 
-/// A snapshot whose info, when it has one, was read.
+/// A listed snapshot, with the result of reading its info.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspected {
     /// The snapshot.
     pub entry: SnapshotEntry,
-    /// Why the info of a complete one cannot be used.
+    /// Why a complete snapshot's info is unusable.
     pub damage: Option<Error>,
 }
 
-/// What lies in the folder of a label, with sizes.
+/// The objects in a label's folder, with their sizes.
 pub(crate) type Folder = Vec<(SnapshotObject, u64)>;
 
 impl Repository {
@@ -75,8 +75,8 @@ impl Repository {
         Ok(infos.into_iter().map(entry).collect())
     }
 
-    /// What all of these find, in order. A bounded number of them run at once, and are made only then: a repository may have
-    /// very many labels.
+    /// Concatenates the results of these futures in order. They are created lazily and run with bounded concurrency,
+    /// because a repository may have very many labels.
     pub(crate) async fn gather<T: Send + 'static>(
         &self,
         all: impl Iterator<Item = BoxFuture<'static, Result<Vec<T>>>> + Send,
@@ -117,7 +117,7 @@ impl Repository {
         Err(Error::limit(format!("repository '{}' has more than {MAX_SNAPSHOTS} snapshots", self.info().name)))
     }
 
-    /// Whether a complete snapshot has this label; left-overs do not take it.
+    /// Whether a complete snapshot has this label. Leftovers of unfinished jobs do not count.
     pub async fn label_exists(&self, label: &str) -> Result<bool> {
         Ok(self.snapshots_of(label).await?.iter().any(|entry| entry.status != SnapshotStatus::Incomplete))
     }
@@ -140,7 +140,7 @@ impl Repository {
         }
     }
 
-    /// The objects in the folder of a label that are this snapshot's: paths and sizes, in order. One listing.
+    /// The sorted paths and sizes of a snapshot's objects in its label's folder. Costs one listing.
     pub async fn objects(&self, snapshot: &SnapshotId) -> Result<Vec<(String, u64)>> {
         let folder = self.folder(snapshot.label()).await?;
         let ours = folder.into_iter().filter(|(object, _)| object.timestamp == snapshot.timestamp());
@@ -182,7 +182,7 @@ impl Repository {
         Ok(stored)
     }
 
-    /// Reads an info that a listing showed. `NotFound` only if a new listing agrees that it is gone.
+    /// Reads an info found by a listing. Returns `NotFound` only if a new listing confirms that it is gone.
     pub(crate) async fn read_listed(&self, id: &SnapshotId, info: &SnapshotObject) -> Result<StoredInfo<SnapshotInfo>> {
         if let Some(stored) = if_present(self.read_stored_info(id, info).await)? {
             return Ok(stored);
@@ -231,7 +231,7 @@ pub(crate) fn without_guards(listing: Vec<(SnapshotObject, Stat)>) -> Folder {
     listing.into_iter().filter(|(object, _)| !object.is_guard()).map(|(object, stat)| (object, stat.bytes)).collect()
 }
 
-/// The infos of a label by timestamp; one without any is incomplete.
+/// A label's infos by timestamp. A timestamp without any is an incomplete snapshot.
 pub(crate) fn infos(folder: Folder) -> BTreeMap<String, Vec<SnapshotObject>> {
     let mut infos: BTreeMap<String, Vec<SnapshotObject>> = BTreeMap::new();
     for (object, _) in folder {

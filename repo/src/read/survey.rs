@@ -1,4 +1,4 @@
-//! Reads the objects under one label and timestamp to collect the evidence that [`crate::read::ownership`] decides on.
+//! Reads the objects under one label and timestamp, and collects the evidence for [`crate::read::ownership`].
 
 use crate::format::checksum::Checksum;
 use crate::format::info::{DropMarker, MAX_INFO_BYTES, SnapshotInfo, parse_json};
@@ -78,7 +78,7 @@ impl Repository {
     }
 }
 
-/// `None` for an info that was copied here from another snapshot.
+/// Extracts ownership evidence from a JSON object; `None` for an info that was copied here from another snapshot.
 fn evidence_of_json(snapshot: &SnapshotId, kind: ObjectKind, bytes: &[u8], path: &str) -> Result<Option<Evidence>> {
     let mut shared = BTreeSet::new();
     let (prefixes, names) = match kind {

@@ -1,12 +1,13 @@
-//! A repository that is open: created or attached, and proven to be one.
+//! An open repository, either newly created or attached and validated.
 //!
-//! Creating: probe (write, read back, delete a small object), then put `__repo_info` under the condition that there is
-//! none. Who loses that race, and who finds one from before, attaches to it. A crash between the two leaves at most the
-//! probe object, which nobody reads. An encrypted repository gets its key object before `__repo_info`; after a crash in
+//! Creation first probes the location (write, read back and delete a small object) and then writes `__repo_info` if it
+//! does not exist. A caller that loses the race or finds an existing one attaches instead. A crash in between leaves at
+//! most the unused probe object. An encrypted repository's key object is written before `__repo_info`; after a crash in
 //! between, the same passphrase attaches to it.
 //!
-//! `__repo_info` is the oldest object, so a bucket lifecycle rule expires or archives it first. It holds only default settings,
-//! so a folder with a complete snapshot opens without it. A bare mount point has neither.
+//! `__repo_info` is the oldest object, so a bucket lifecycle rule expires or archives it first. It holds only default
+//! settings, so a folder with a complete snapshot opens without it. An unmounted mount point has neither `__repo_info`
+//! nor a snapshot.
 
 pub(crate) mod objects;
 mod put;
@@ -26,12 +27,12 @@ use futures::TryStreamExt;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// How [`Repository::create`] came by the repository.
+/// Whether [`Repository::create`] created the repository or attached to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Opened {
-    /// It is new.
+    /// The repository is new.
     Created,
-    /// It was there: made by another cluster, or by this one before.
+    /// The repository already existed, created by this or another cluster.
     Attached,
 }
 
@@ -40,16 +41,16 @@ pub enum Opened {
 pub struct ObjectLock {
     /// Who can lift a lock early.
     pub mode: LockMode,
-    /// Counted from the commit.
+    /// The lock duration, counted from the commit.
     pub period_ms: u64,
 }
 
 /// A repository. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Repository {
-    /// Encrypts and decrypts if there is a master key.
+    /// The store, wrapped with encryption if there is a master key.
     pub(crate) store: Arc<dyn Store>,
-    /// The storage itself.
+    /// The underlying store, without encryption.
     pub(crate) raw: Arc<dyn Store>,
     master: Option<MasterKey>,
     pub(crate) layout: Layout,
@@ -60,11 +61,11 @@ pub struct Repository {
     pub(crate) object_lock: Option<ObjectLock>,
     /// Whether deletes remove object versions and respect locks; see `object_lock`.
     pub(crate) purges: bool,
-    /// Whether objects can be locked although the repository was not; see `object_lock`.
+    /// Whether the bucket supports object locks, even if the repository never used them; see `object_lock`.
     pub(crate) lock_support: LockSupport,
 }
 
-/// What a folder holds apart from `__repo_info`.
+/// What a folder's objects other than `__repo_info` reveal about its encryption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Traces {
     Nothing,
@@ -75,8 +76,8 @@ pub(crate) enum Traces {
 }
 
 impl Repository {
-    /// Prove that the location can be written, read and deleted from, then create the plain repository `name` there, or
-    /// attach to it when it exists.
+    /// Checks write, read and delete access to the location, then creates the plain repository `name` or attaches to it
+    /// if it exists.
     pub async fn create(store: Arc<dyn Store>, name: &str, now_ms: u64) -> Result<(Repository, Opened)> {
         Repository::create_with(store, name, now_ms, &Credential::None).await
     }
@@ -134,7 +135,7 @@ impl Repository {
         found.ok_or_else(|| not_there(name, &layout))
     }
 
-    /// A plain handle that assumes the default settings and has not looked at the store.
+    /// An unencrypted handle with the default settings. Makes no request to the store.
     pub(crate) fn with_defaults(store: Arc<dyn Store>, name: &str, created_ms: u64) -> Result<Repository> {
         Ok(Repository {
             raw: Arc::clone(&store),
@@ -198,8 +199,8 @@ impl Repository {
         Ok(Traces::Nothing)
     }
 
-    /// Refuses a plain handle on a folder with key objects or encrypted snapshots. It takes listings, so it runs only when a
-    /// cluster attaches.
+    /// Fails if this handle is unencrypted but the folder has key objects or encrypted snapshots. It needs listings, so
+    /// it runs only when a cluster attaches.
     pub async fn check_not_downgraded(&self) -> Result<()> {
         if !self.is_encrypted() && self.traces().await? == Traces::Encrypted {
             return Err(not_encrypted(&self.layout, true));
@@ -217,7 +218,7 @@ impl Repository {
         self.master.as_ref()
     }
 
-    /// Writes `__repo_info` if the repository was opened without it. `AlreadyExists` when another writer was first.
+    /// Writes `__repo_info` if the repository was opened without it. Fails with `AlreadyExists` if another writer wins.
     pub async fn store_info(&self) -> Result<()> {
         if self.info_is_stored {
             return Ok(());
@@ -227,8 +228,8 @@ impl Repository {
         self.store.put_metadata(&self.layout.repo_info(), from_bytes(bytes), options).await.map(drop)
     }
 
-    /// [`Repository::open`] for a job, which saw it there when it began: one that is not found is `Unavailable`, as its file
-    /// system may only be unmounted.
+    /// Like [`Repository::open`], for a job that has already seen the repository. A missing one is `Unavailable`,
+    /// because its file system may only be unmounted.
     pub async fn reopen(store: Arc<dyn Store>, name: &str) -> Result<Repository> {
         Repository::reopen_with(store, name, &Credential::None).await
     }
@@ -241,10 +242,10 @@ impl Repository {
         })
     }
 
-    /// Fail as [`Repository::reopen`] would now.
+    /// Checks that the repository still exists, with the same errors as [`Repository::reopen`].
     pub async fn check_there(&self) -> Result<()> {
         match self.store.stat(&self.layout.repo_info()).await {
-            // Reading tries other brokers, and S3 says more about a refusal then.
+            // Retry with a read, which tries other brokers and gets a more detailed error from S3.
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::Denied) => {
                 let credential = self.master.clone().map_or(Credential::None, Credential::MasterKey);
                 Repository::reopen_with(Arc::clone(&self.raw), &self.info.name, &credential).await.map(drop)
@@ -267,12 +268,12 @@ impl Repository {
         Repository { lists_by_folder, ..self }
     }
 
-    /// What `__repo_info` says.
+    /// The content of `__repo_info`.
     pub fn info(&self) -> &RepositoryInfo {
         &self.info
     }
 
-    /// The paths.
+    /// The repository's path layout.
     pub fn layout(&self) -> &Layout {
         &self.layout
     }
@@ -286,13 +287,13 @@ impl Repository {
         ManifestReader::new(body, snapshot, name, path)
     }
 
-    /// Bytes of a pack; the caller checks blobs against their BLAKE3.
+    /// Reads a byte range of a pack. The caller verifies blobs against their BLAKE3.
     pub async fn read_pack(&self, pack: &PackId, range: Range<u64>) -> Result<ByteStream> {
         let path = self.layout.pack(pack);
         self.store.get(&path, Some(range)).await.context(|| format!("read pack '{path}'"))
     }
 
-    /// What the trailer of a pack lists: for tools, a restore needs only the manifest.
+    /// The entries in a pack's trailer. For tools; a restore needs only the manifest.
     pub async fn pack_entries(&self, pack: &PackId) -> Result<Vec<BlobEntry>> {
         let path = self.layout.pack(pack);
         let size = self.store.stat(&path).await?.bytes;
@@ -338,10 +339,9 @@ pub(crate) async fn put_key(store: &dyn Store, layout: &Layout, key: &KeyObject)
     read_key(store, &path, checksum).await.map(|_| path)
 }
 
-/// What is at the path of `__repo_info`.
 enum Stored {
     Info(RepositoryInfo),
-    /// It exists but refuses reads.
+    /// The object exists but cannot be read.
     Archived,
     Missing,
 }

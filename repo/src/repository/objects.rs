@@ -13,12 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Requests in flight per operation.
 pub(crate) const PARALLEL: usize = 16;
-/// Most entries of a folder other than that of the packs.
+/// Maximum entries in any folder except the pack folders.
 pub(crate) const MAX_SMALL_OBJECTS: usize = 1_000_000;
-/// One listing of all packs replaces a listing per job while the repository has at most this many packs per wanted job.
+/// Listing all packs at once is preferred to one listing per job, up to this many packs per wanted job.
 const PACKS_PER_LISTING: usize = 500;
 
-/// What a listing says about an object.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stat {
     pub(crate) bytes: u64,
@@ -33,7 +32,6 @@ impl From<&ObjectInfo> for Stat {
 
 pub(crate) type Packs = BTreeMap<PackId, Stat>;
 
-/// Turns `NotFound` into `None`.
 pub(crate) fn if_present<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -41,7 +39,7 @@ pub(crate) fn if_present<T>(result: Result<T>) -> Result<Option<T>> {
     }
 }
 
-/// Separates an outage, which ends the operation, from an object that cannot be read.
+/// Returns a transient error, which ends the operation, in the outer `Result`, and any other error in the inner one.
 pub(crate) fn unless_transient<T>(result: Result<T>) -> Result<Result<T>> {
     match result {
         Err(error) if error.kind().is_transient() => Err(error),
@@ -66,10 +64,10 @@ impl Repository {
         Ok(if_present(self.store.stat(path).await).context(|| format!("look for '{path}'"))?.is_some())
     }
 
-    /// Everything below `folder` except litter.
+    /// All entries below `folder`, except OS and tool litter.
     pub(crate) async fn small_entries(&self, folder: &str) -> Result<Vec<Entry>> {
         let mut entries = self.entries_in(folder, true).await?;
-        // A label may look like litter.
+        // Keep holds, whose label may look like litter.
         entries.retain(|entry| {
             self.layout.parse_hold(entry.path()).is_some() || !is_litter(self.layout.below_root(entry.path()))
         });
@@ -103,7 +101,7 @@ impl Repository {
         Ok(listed.into_iter().flatten().flatten().collect())
     }
 
-    /// `None` if there are more than `limit`.
+    /// Lists the packs below `folder`; `None` if there are more than `limit`.
     async fn packs_below(&self, folder: String, limit: usize) -> Result<Option<Packs>> {
         let mut listing = self.store.entries(&folder, true).await.context(|| format!("list '{folder}'"))?;
         let mut packs = Packs::new();
@@ -126,7 +124,7 @@ impl Repository {
         if !self.purges {
             return self.store.delete(&path, recursive).await.context(doing);
         }
-        // Callers check the visible objects of a folder, so what stays in one is hidden already.
+        // Callers check a folder's visible objects for locks, so any locked versions that remain are already hidden.
         if self.store.purge(&path, recursive).await.context(doing)? == 0 || recursive {
             return Ok(());
         }
@@ -138,7 +136,7 @@ impl Repository {
                 "'{path}' is locked by S3 Object Lock: try again after the lock expires"
             )));
         }
-        // Leases and the like must disappear even if the bucket's default retention has locked them.
+        // Leases and similar objects must disappear even if the bucket's default retention has locked them.
         self.store.delete(&path, false).await.context(doing)
     }
 }

@@ -1,4 +1,4 @@
-//! Writes one object, and checks that the storage is mounted and took all of it.
+//! Writes one object, and checks that the storage is mounted and stored all its bytes.
 
 use super::Repository;
 use coffer_stdx::error::Context;
@@ -12,8 +12,8 @@ impl Repository {
         self.put(path, from_bytes(bytes), options, || None).await
     }
 
-    /// Put an object whose body tells in `failure` why it ended early. The error says which side failed: where the bytes
-    /// came from, whose kind it keeps, or the storage.
+    /// Writes an object whose body records read errors in `failure`. The returned error says whether the source or the
+    /// storage failed; a source error keeps its kind.
     pub(crate) async fn put(
         &self,
         path: &str,
@@ -21,7 +21,7 @@ impl Repository {
         options: PutOptions,
         failure: impl FnOnce() -> Option<Error>,
     ) -> Result<()> {
-        // An unmounted mount point would accept the bytes and hide them once its file system is back.
+        // Writing to an unmounted mount point would succeed, but the object would be hidden after the remount.
         if self.raw.may_be_mount_point() {
             self.check_there().await.context(|| format!("write '{path}'"))?;
         }
@@ -36,7 +36,7 @@ impl Repository {
             return Err(away).context(|| format!("write '{path}'"));
         }
         let stored = match failure() {
-            // The store may have wrapped it; the cause is what people need.
+            // Report the source error itself, since the store may have wrapped it.
             Some(cause) => return Err(cause).context(|| format!("read the bytes for '{path}'")),
             None => put.map_err(of_storage).context(|| format!("write '{path}'"))?.bytes,
         };
@@ -50,8 +50,8 @@ impl Repository {
     }
 }
 
-/// What a storage misses while it is written to is missing there: a bucket, the parts of an upload, an object that it had
-/// just taken. Callers take `NotFound` and `Corrupt` for their own files, and would look for others that are whole.
+/// Maps the storage's `NotFound` and `Corrupt` write errors (a missing bucket, upload part or just-written object) to
+/// `Unavailable`. Callers would otherwise blame their own files and look for intact copies.
 fn of_storage(error: Error) -> Error {
     match error.kind() {
         ErrorKind::NotFound | ErrorKind::Corrupt => Error::unavailable(error.message()),

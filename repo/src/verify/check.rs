@@ -14,11 +14,11 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// Packs that one caller reads in full at a time.
+/// Maximum packs that one caller reads in full concurrently.
 const FULL_READS: usize = 4;
-/// The end of a pack is read first. This much holds a trailer of 5,000 blobs, or all of a small pack.
+/// Bytes read first from the end of a pack: enough for a trailer of 5,000 blobs, or all of a small pack.
 const TAIL_BYTES: u64 = 256 << 10;
-/// Lost ranges per pack. Further ones widen the last.
+/// Maximum lost ranges per pack. Further ones extend the last range.
 const MAX_LOST_RANGES: usize = 256;
 
 /// Receives the number of bytes checked since its last call.
@@ -68,7 +68,7 @@ impl Repository {
         };
         let Err(problem) = damage_of(checked.await)? else { return Ok(None) };
         let lost = if problem == MISSING { pack.blobs.clone() } else { self.lost_blobs(&path, pack).await? };
-        // Everything is missing from an unmounted file system.
+        // An unmounted file system would make every pack look missing.
         self.check_there().await?;
         Ok(Some(PackDamage { pack: pack.id, problem, lost: ranges_of(&lost) }))
     }

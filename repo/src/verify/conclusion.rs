@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Runs [`Repository::diagnose`] somewhere, and may try to repair what it finds.
+/// Runs [`Repository::diagnose`] locally or remotely, and may try to repair the damage that it finds.
 pub trait Examiner: Sync {
     /// The damage that remains in these packs.
     fn examine(&self, packs: Vec<PackContents>) -> BoxFuture<'_, Result<Vec<PackDamage>>>;
@@ -38,7 +38,7 @@ impl Examiner for Repository {
 pub struct Stamp {
     /// When the verification began.
     pub checked_ms: u64,
-    /// Present if it completes a read of every pack.
+    /// Present if the verification completes a read of every pack.
     pub verified: Option<Verified>,
 }
 
@@ -52,8 +52,8 @@ pub struct Verified {
 }
 
 impl Repository {
-    /// Ends a verification. `inventory` is its last one, and `suspects` are the packs that failed their check. Without a
-    /// `stamp` nothing is written. Idempotent.
+    /// Ends a verification. `inventory` is its last inventory, and `suspects` are the packs that failed their check.
+    /// Without a `stamp` nothing is written. Idempotent.
     pub async fn conclude(
         &self,
         inventory: &Inventory,
@@ -68,14 +68,15 @@ impl Repository {
         let confirmed: BTreeSet<PackId> = examined.values().flatten().map(|damage| damage.pack).collect();
         health.packs.extend(examined.into_values().flatten().map(|damage| (damage.pack, damage)));
         if stamp.is_some() && !confirmed.is_empty() {
-            // A backup commits and then reads this record. So either it sees the damage, or the assessment sees the backup.
-            // A permanent error shows again in the write below.
+            // Write the health record before assessing the impact. A backup commits and then reads the record, so
+            // either the backup sees the damage or the assessment sees the backup. A permanent error recurs in the
+            // write below.
             unless_transient(self.write_health(&mut health).await)?.ok();
         }
         let mut impact = self.impact(&health.packs, &confirmed).await?;
         let top = self.top_level().await?;
         if !self.strays_among(&top.foreign).await?.is_empty() {
-            // A stray may be a snapshot with known damage, which must still be known when it is readable again.
+            // A stray may be a snapshot with known damage. Keep that record for when it is readable again.
             let is_unlisted =
                 |id: &&SnapshotId| top.labels.binary_search_by(|label| label.as_str().cmp(id.label())).is_err();
             impact.unreadable.extend(health.snapshots.keys().filter(is_unlisted).cloned());
@@ -117,8 +118,8 @@ impl Repository {
         Ok(report)
     }
 
-    /// Examines each suspect against the blobs that any snapshot expects in it. Those that no readable manifest names are
-    /// left out.
+    /// Checks each suspect pack against the blobs that any snapshot expects in it. Skips packs that no readable
+    /// manifest names.
     async fn examine_suspects(
         &self,
         suspects: &BTreeSet<PackId>,
@@ -144,7 +145,7 @@ impl Repository {
     }
 }
 
-/// Updates what is known about each snapshot. `labels` are all that exist, in order.
+/// Updates each snapshot's health. `labels` lists all existing labels, sorted.
 fn update(health: &mut Health, inventory: &Inventory, impact: &Impact, labels: &[String], stamp: Option<Stamp>) {
     let assessed = health.snapshots.iter_mut().filter(|(id, _)| !impact.unreadable.contains(*id));
     assessed.for_each(|(_, known)| known.data_damage = None);

@@ -3,13 +3,13 @@
 use crate::format::checksum::Checksum;
 use crate::format::pack::BlobEntry;
 
-/// Takes an object's bytes in order, from offset 0. The ranges may overlap.
+/// Hashes byte ranges of an object whose bytes are fed in order, from offset 0. The ranges may overlap.
 pub(super) struct RangeHasher {
-    /// By offset.
+    /// The ranges to check, sorted by offset.
     ranges: Vec<BlobEntry>,
     /// Whether each range matched its checksum; `None` until all its bytes were seen.
     matches: Vec<Option<bool>>,
-    /// The first range that has not begun.
+    /// Index of the first range that the input has not reached yet.
     next: usize,
     open: Vec<(usize, blake3::Hasher)>,
     position: u64,
@@ -39,7 +39,7 @@ impl RangeHasher {
         (self.next, self.position) = (begun, end);
     }
 
-    /// Each range and whether it matched. `None` if the input ended before it did.
+    /// Each range and whether its hash matched; `None` if the input ended before the end of the range.
     pub(super) fn results(self) -> impl Iterator<Item = (BlobEntry, Option<bool>)> {
         self.ranges.into_iter().zip(self.matches)
     }

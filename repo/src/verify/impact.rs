@@ -10,14 +10,14 @@ use coffer_stdx::Result;
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Snapshot and partition names in all findings together.
+/// Maximum total number of snapshot and partition names across all findings.
 const MAX_NAMES: usize = 500_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Impact {
     /// The damaged packs that a snapshot still uses.
     pub(super) referenced: BTreeSet<PackId>,
-    /// Describes the reported ones among them.
+    /// A finding for each referenced pack that is included in the report.
     pub(super) findings: BTreeMap<PackId, Finding>,
     /// A summary for each affected snapshot.
     pub(super) snapshots: BTreeMap<SnapshotId, String>,
@@ -26,7 +26,7 @@ pub(super) struct Impact {
     names: usize,
 }
 
-/// The ids of the partitions that one snapshot loses with each damaged pack that it uses.
+/// For one snapshot: each damaged pack that it uses, and the ids of the partitions lost with that pack.
 type Losses = BTreeMap<PackId, BTreeSet<u64>>;
 
 impl Repository {
@@ -57,7 +57,8 @@ impl Repository {
             let Some(info) = self.info_of(&head).await? else { continue };
             let names = partition_names(&info);
             impact.referenced.extend(losses.keys());
-            // Damage that loses no rows concerns every user of the pack, and other damage only those that lose some.
+            // Damage that loses no blobs affects every snapshot that uses the pack. Other damage affects only the
+            // snapshots that need a lost blob.
             let mut affecting = Losses::new();
             for (pack, partitions) in losses {
                 let found = &damage[&pack];
@@ -73,7 +74,7 @@ impl Repository {
         Ok(impact)
     }
 
-    /// Also returns whether all references of the snapshot were readable.
+    /// Returns the snapshot's losses, and whether all its references were readable.
     async fn losses(&self, head: &Head, damage: &BTreeMap<PackId, PackDamage>) -> Result<(Losses, bool)> {
         let (mut parts, mut losses) = (self.parts(std::slice::from_ref(head)), Losses::new());
         let mut is_complete = head.damage.is_empty();

@@ -13,10 +13,10 @@ use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Blobs in one inventory, which then takes about 100 MB. A larger repository is verified in several.
+/// Maximum blobs per inventory (about 100 MB of memory). Larger repositories need several inventories.
 const MAX_BLOBS: usize = 1_000_000;
 
-/// The state of a scope's metadata, and its next packs.
+/// The result of checking a scope's metadata, plus the next batch of packs to check.
 #[derive(Debug, Default)]
 pub struct Inventory {
     /// The selected packs from the requested position on, in order.
@@ -25,7 +25,7 @@ pub struct Inventory {
     pub next: Option<u64>,
     /// The size of all selected packs.
     pub selected_bytes: u64,
-    /// The size of those before the requested position.
+    /// Total size of the selected packs before the requested position.
     pub skipped_bytes: u64,
     /// When the newest snapshot was committed, by the store's clock.
     pub newest_ms: u64,
@@ -35,9 +35,9 @@ pub struct Inventory {
     pub(super) is_narrow: bool,
     /// Each snapshot and when it was committed.
     pub(super) snapshots: BTreeMap<SnapshotId, u64>,
-    /// Damage to anything but packs.
+    /// Findings about objects other than packs.
     pub(super) findings: Vec<Finding>,
-    /// The first such damage that affects each snapshot.
+    /// A summary of the first metadata finding for each affected snapshot.
     pub(super) metadata_damage: BTreeMap<SnapshotId, String>,
     /// Packs that are missing, too short, or were damaged before.
     pub(super) suspects: BTreeSet<PackId>,
@@ -46,19 +46,19 @@ pub struct Inventory {
 /// A pack to check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SelectedPack {
-    /// See [`Selection`].
+    /// The pack's pseudo-random position in the check order; see [`Selection`].
     pub position: u64,
-    /// What it must contain.
+    /// The expected contents of the pack.
     pub contents: PackContents,
 }
 
 /// A blob's offset, length and hash, which sort in that order.
 type BlobKey = (u64, u64, Checksum);
 
-/// The distinct blobs of the packs with the lowest positions in a range.
+/// Collects the distinct blobs of the lowest-positioned packs in a range, up to a blob limit.
 pub(super) struct Window {
     first: u64,
-    /// Lowered when the window is full.
+    /// The highest position accepted. Lowered when the blob limit evicts a pack.
     pub(super) last: u64,
     limit: usize,
     count: usize,
@@ -93,10 +93,9 @@ impl Window {
     }
 }
 
-/// A referenced pack.
 struct Referenced {
     position: u64,
-    /// Where its last referenced blob ends.
+    /// End offset of the pack's last referenced blob.
     end: u64,
 }
 
@@ -134,7 +133,7 @@ impl Repository {
                 // Only the end of the last blob is compared with the footer.
                 *blobs = blobs.last().copied().into_iter().collect();
             }
-            // The conclusion reads the suspects anyway.
+            // Skip suspect packs here: `conclude` reads them anyway.
             if !inventory.suspects.contains(id) {
                 inventory.packs.push(pack);
             }
@@ -142,7 +141,7 @@ impl Repository {
         Ok(inventory)
     }
 
-    /// Reads the manifests. Damaged parts are added to their heads.
+    /// Reads the manifests and returns the referenced packs. Records damaged parts in their `SnapshotHead`.
     async fn references(
         &self,
         heads: &mut [Head],
@@ -165,7 +164,7 @@ impl Repository {
         Ok(referenced)
     }
 
-    /// An inventory with the snapshots and the findings about metadata.
+    /// Builds an inventory that holds the snapshots and the metadata findings, but no packs yet.
     async fn describe(&self, heads: &[Head], strays: Vec<Stray>, scope: &Scope) -> Result<Inventory> {
         let mut inventory = Inventory { is_narrow: matches!(scope, Scope::Label { .. }), ..Inventory::default() };
         for head in heads {
@@ -185,7 +184,7 @@ impl Repository {
         let of_stray = |stray: Stray| Finding { snapshots: [stray.name].into(), ..finding(stray.path, stray.problem) };
         inventory.findings.extend(strays.into_iter().map(of_stray));
         for (path, error) in self.check_keys().await? {
-            // No snapshot could be opened with the passphrase.
+            // With this key damage the passphrase opens no snapshot, so all snapshots are affected.
             let found = finding(path, error.message().to_owned());
             for id in inventory.snapshots.keys() {
                 inventory.metadata_damage.entry(id.clone()).or_insert_with(|| found.summary());

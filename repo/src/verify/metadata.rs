@@ -16,21 +16,21 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Manifest parts in memory at a time.
+/// Maximum number of manifest parts held in memory at once.
 const PARTS_AT_ONCE: usize = 4;
 
-/// A snapshot that was committed at some time.
+/// Verification state of a snapshot that was committed, even if its info has since been lost.
 #[derive(Debug)]
 pub(super) struct Head {
     pub(super) id: SnapshotId,
-    /// `None` if it is missing.
+    /// The snapshot's info object; `None` if it is missing.
     pub(super) info: Option<SnapshotObject>,
-    /// When it was committed, by the store's clock.
+    /// The commit time, by the store's clock.
     pub(super) committed_ms: u64,
     pub(super) parts: Vec<String>,
-    /// The jobs whose packs it uses, if the info records them.
+    /// Pack prefixes of the jobs whose packs the snapshot uses, if the info records them.
     jobs: Option<BTreeSet<PackPrefix>>,
-    /// Its meta and its guard.
+    /// The snapshot's meta and guard objects.
     others: Vec<SnapshotObject>,
     /// The path and problem of each damaged object found so far.
     pub(super) damage: Vec<(String, String)>,
@@ -51,7 +51,7 @@ pub(super) struct FileUse {
     pub(super) partition: u64,
 }
 
-/// The index of a head, the path of one of its parts, and the part or its problem.
+/// A snapshot's index, the path of one of its manifest parts, and the part or a description of its damage.
 pub(super) type ReadPart = (usize, String, std::result::Result<Part, String>);
 
 impl Head {
@@ -137,7 +137,8 @@ impl Repository {
         self.read_stored_info(id, object).await
     }
 
-    /// A job writes its meta just before it commits. If it failed in between, its lease is still there.
+    /// Distinguishes a lost info from an unfinished job. A job writes its meta just before it commits, and leaves its
+    /// lease behind if it fails in between.
     async fn info_was_lost(&self, id: &SnapshotId) -> Result<bool> {
         let leases = self.leases(&Remover::default(), &mut Some(0)).await?;
         let mut writes = leases.iter().filter_map(|found| found.content.as_ref().ok()?.writes.as_ref());
@@ -145,7 +146,7 @@ impl Repository {
         Ok(!writes.any(|new| new.snapshot == *id) && lacks_info(&self.listing(id.label()).await?, id))
     }
 
-    /// Compares each head's meta and guard with the hashes in their names.
+    /// Checks each snapshot's meta and guard against the hashes in their names.
     pub(super) async fn check_metas(&self, heads: &mut [Head]) -> Result<()> {
         let objects = heads.iter().enumerate().flat_map(|(index, head)| {
             head.others.iter().map(move |object| (index, self.layout.path_of(&head.id, object), object.checksum))
@@ -200,7 +201,7 @@ impl Repository {
         Ok(part)
     }
 
-    /// A head's info, read again. `None` if it is gone or unreadable.
+    /// Re-reads a snapshot's info. `None` if it is missing or unreadable.
     pub(super) async fn info_of(&self, head: &Head) -> Result<Option<SnapshotInfo>> {
         let Some(object) = head.info.as_ref().filter(|_| !head.others.iter().all(SnapshotObject::is_guard)) else {
             return Ok(None);
@@ -214,7 +215,7 @@ impl Repository {
         Ok(!self.objects_of(&head.id).await?.contains(info))
     }
 
-    /// Describes the damage that was found in a head.
+    /// Converts the damage recorded for a snapshot into findings.
     pub(super) async fn findings_of(&self, head: &Head) -> Result<Vec<Finding>> {
         let (mut all, mut unlisted) = (BTreeSet::new(), BTreeSet::new());
         if let Some(info) = self.info_of(head).await? {

@@ -32,9 +32,9 @@ use std::collections::BTreeSet;
 
 /// Follows the progress of [`Repository::verify`].
 pub trait Observer: Sync {
-    /// The packs to check have this size.
+    /// Reports the total size of the packs to check.
     fn planned(&self, total_bytes: u64);
-    /// This many more bytes were checked.
+    /// Reports that `bytes` more bytes were checked.
     fn read(&self, bytes: u64);
 }
 

@@ -1,7 +1,7 @@
-//! Repairs a pack by writing it again under its own name, which heals every snapshot that uses it.
+//! Repairs a pack by rewriting it under its own name, which repairs every snapshot that uses it.
 //!
-//! The new pack is assembled and checked in a temporary file. It keeps every readable byte of the old one at its offset, so a
-//! repair cannot make things worse. A crash leaves either the old pack or the new one.
+//! The new pack is assembled and checked in a temporary file. It keeps every readable byte of the old one at its
+//! offset, so a repair cannot make things worse. A crash leaves either the old pack or the new one.
 
 use super::check::{PackContents, footer_in};
 use super::report::damage_of;
@@ -24,7 +24,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
-/// A range of the new pack: a referenced blob, or the bytes between two.
+/// A range of the new pack: a referenced blob, or the bytes between two blobs.
 struct Segment {
     range: Range<u64>,
     blob: Option<BlobEntry>,
@@ -61,7 +61,7 @@ impl Repository {
         let Some((spool, bytes)) = assembled.map_err(|error| Error::bug(format!("repair '{path}': {error}")))?? else {
             return Ok(false);
         };
-        // A pack that reappeared, with its file system for example, must not be overwritten with zeros.
+        // A pack that reappeared, for example after a remount, must not be overwritten with zeros.
         let options = PutOptions { create_new: old_bytes.is_none(), length_hint: Some(bytes) };
         self.check_there().await?;
         self.store.put(&path, body_of(spool), options).await?;
@@ -70,19 +70,19 @@ impl Repository {
     }
 }
 
-/// Copies what is readable of an old pack to the spool.
+/// Copies the readable parts of an old pack to the temporary file (`spool`).
 struct Salvage<'a> {
     repository: &'a Repository,
     path: &'a str,
     spool: &'a mut tokio::fs::File,
     /// The ranges that were skipped.
     gaps: Vec<Range<u64>>,
-    /// Whether some of them are in an HDFS block that a DataNode may bring back.
+    /// Whether any gap is in a missing HDFS block that a DataNode may bring back.
     may_return: bool,
 }
 
 impl Salvage<'_> {
-    /// Copies the pack's blobs, including those that no readable manifest names. Returns their end.
+    /// Copies the pack's blobs, including those that no readable manifest names. Returns their end offset.
     async fn copy(&mut self, pack: &PackContents, damage: &PackDamage) -> Result<u64> {
         let tail = self.repository.slice(self.path, pack.bytes.saturating_sub(FOOTER_BYTES)..pack.bytes).await;
         let footer = damage_of(tail.and_then(|tail| footer_in(&tail, pack, self.path)))?;
@@ -134,7 +134,7 @@ impl Salvage<'_> {
     }
 }
 
-/// Covers the pack from its header to `end`.
+/// Splits the pack, from the end of its header to `end`, into contiguous segments.
 fn segments(pack: &PackContents, end: u64) -> Result<Vec<Segment>> {
     let (mut segments, mut next) = (Vec::new(), HEADER_BYTES);
     for blob in &pack.blobs {
@@ -192,7 +192,7 @@ fn assemble(
     Ok(improved.then_some((spool, end + trailer.len() as u64)))
 }
 
-/// A source may have been compacted away, or be damaged itself.
+/// Opens a source file if its hash matches the blob. The file may have been compacted away or be damaged too.
 fn open_if_equal(path: &Path, blob: &BlobEntry) -> Option<File> {
     let mut file = File::open(path).ok()?;
     (hash(&file).ok()? == blob.checksum && file.rewind().is_ok()).then_some(file)

@@ -4,9 +4,8 @@ use coffer_stdx::{ErrorKind, Result};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// Damaged objects that a report describes. It counts the rest.
+/// Maximum number of findings in a report. Further damaged objects are only counted.
 pub(super) const MAX_FINDINGS: usize = 10_000;
-/// Longest description of a problem, in characters.
 const MAX_PROBLEM_CHARS: usize = 400;
 
 /// What a verification found.
@@ -14,32 +13,32 @@ const MAX_PROBLEM_CHARS: usize = 400;
 pub struct Report {
     /// Snapshots in scope.
     pub snapshots: u64,
-    /// Packs that they use.
+    /// Number of packs that the snapshots in scope use.
     pub packs: u64,
-    /// The packs among them that were selected.
+    /// Number of packs selected for checking.
     pub checked_packs: u64,
     /// The size of the selected packs.
     pub checked_bytes: u64,
     /// Damaged objects of the snapshots in scope.
     pub damaged_objects: u64,
-    /// Describes them, up to a limit.
+    /// Details of the damaged objects, up to a limit.
     pub findings: Vec<Finding>,
     /// Snapshots in the whole repository with known damage.
     pub damaged_snapshots: u64,
-    /// What could not be done.
+    /// Warnings about steps that could not be completed.
     pub warnings: Vec<String>,
 }
 
 /// A damaged or missing object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// Its path below the location.
+    /// The object's path, relative to the storage location.
     pub object: String,
-    /// What is wrong.
+    /// A description of the damage.
     pub problem: String,
     /// The labels of the affected snapshots, including those outside the scope.
     pub snapshots: BTreeSet<String>,
-    /// The partitions that cannot be restored from them, as `database.table.partition`.
+    /// The partitions that cannot be restored from the affected snapshots, as `database.table.partition`.
     pub partitions: BTreeSet<String>,
     /// Whether names were left out to bound the report's size.
     pub truncated: bool,
@@ -66,5 +65,4 @@ pub(super) fn damage_of<T>(result: Result<T>) -> Result<std::result::Result<T, S
     }
 }
 
-/// The problem of an object that does not exist.
 pub(super) const MISSING: &str = "the object is missing";

@@ -1,37 +1,37 @@
-//! What to verify.
+//! Verification requests: scope, depth and pack selection.
 
 use crate::format::layout::PackId;
 
 const MILLION: u64 = 1_000_000;
 
-/// One verification.
+/// The parameters of one verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
-    /// The snapshots. Their metadata is read in full, and all their packs are looked up in a listing.
+    /// The snapshots to verify. Their metadata is read in full, and all their packs are looked up in a listing.
     pub scope: Scope,
     /// How the selected packs are checked.
     pub depth: Depth,
-    /// Which of their packs are checked.
+    /// Which packs of the snapshots in scope are checked.
     pub selection: Selection,
 }
 
 /// A set of snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Scope {
-    /// All of them.
+    /// All snapshots in the repository.
     Repository,
-    /// Those of one label.
+    /// The snapshots with one label.
     Label {
         /// The label.
         label: String,
-        /// Narrows it to one snapshot.
+        /// If set, only the snapshot with this timestamp.
         timestamp: Option<String>,
     },
-    /// Those that a schedule took.
+    /// The snapshots created by one schedule.
     Schedule {
         /// The schedule's id.
         id: String,
-        /// What its labels start with.
+        /// The prefix of the schedule's snapshot labels.
         label_prefix: String,
     },
 }
@@ -39,7 +39,7 @@ pub enum Scope {
 /// How much of a pack is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
-    /// The footer, which proves the size.
+    /// Read only the footer, which confirms the pack's size.
     Quick,
     /// Every byte.
     Full,
@@ -50,14 +50,14 @@ pub enum Depth {
 pub enum Selection {
     /// Every pack.
     All,
-    /// A random share, of at least one pack.
+    /// A random fraction of the packs, at least one.
     Sample {
-        /// The share.
+        /// The fraction to select, in parts per million.
         parts_per_million: u32,
-        /// Another value picks other packs.
+        /// Seeds the sample; a different salt selects different packs.
         salt: u64,
     },
-    /// The packs within these positions, inclusive. Successive ranges cover a repository in turns.
+    /// The packs in an inclusive range of positions. Successive runs can cover a repository range by range.
     Range {
         /// The lowest position.
         first: u64,

@@ -9,17 +9,18 @@ use coffer_stdx::{ErrorKind, Result};
 use futures::FutureExt;
 use std::collections::BTreeSet;
 
-/// A pack is sparse if less than one part in this many is referenced.
+/// A pack is sparse if less than 1/`SPARSE_RATIO` of it is referenced.
 const SPARSE_RATIO: u64 = 3;
-/// Sparse packs are left alone until they waste this much together. A floor for each pack would let small ones pile up.
+/// Sparse packs are left alone until they waste this much in total. A per-pack threshold would let small ones pile up.
 const MIN_SPARSE_WASTE: u64 = 8 << 20;
 
-/// What the bases of a backup offer.
+/// The reusable content of a backup's bases.
 #[derive(Debug, Clone, Default)]
 pub struct BaseIndex {
-    /// Their readable manifest parts.
+    /// The bases' readable manifest parts.
     pub parts: Vec<BasePart>,
-    /// Referenced packs that are missing, truncated, damaged, about to be deleted, or locked too weakly for the new snapshot.
+    /// Referenced packs that are missing, truncated, damaged, about to be deleted, or in too weak an Object Lock mode
+    /// for the new snapshot.
     pub unusable: BTreeSet<PackId>,
     /// Packs of which the bases reference only a small share.
     pub sparse: BTreeSet<PackId>,
@@ -28,11 +29,11 @@ pub struct BaseIndex {
 /// A manifest part of a base.
 #[derive(Debug, Clone)]
 pub struct BasePart {
-    /// The base.
+    /// The base snapshot that the part belongs to.
     pub snapshot: SnapshotId,
     /// The file name.
     pub name: String,
-    /// The tablets that it lists.
+    /// The tablets that the part lists.
     pub tablets: Vec<u64>,
 }
 

@@ -1,9 +1,9 @@
-//! The body of a pack, made while it is sent: files are read, hashed and handed on in one pass, without a copy.
+//! Streams the body of a pack: files are read, hashed and sent in one pass, without a copy.
 //!
-//! A blocking task reads ahead of the network by [`READ_AHEAD`] chunks, so that disk, hash and wire overlap; memory per
-//! pack is `(READ_AHEAD + 2) * CHUNK_BYTES`. Each file's BLAKE3 must be the one its tablet recorded when the file was
-//! written: a rotten file ends the body with a `Corrupt` error, which aborts the put, so that it never enters a
-//! repository. Dropping the body ends the reading.
+//! A blocking task reads [`READ_AHEAD`] chunks ahead of the network, so that disk reads, hashing and sending overlap.
+//! Memory per pack is `(READ_AHEAD + 2) * CHUNK_BYTES`. Each file must match the BLAKE3 that its tablet recorded. A
+//! corrupt file ends the body with a `Corrupt` error, which aborts the put, so it never enters a repository. Dropping
+//! the body stops the reader.
 
 use crate::format::checksum::Checksum;
 use crate::format::pack::{self, BlobEntry, HEADER_BYTES};
@@ -20,23 +20,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 
-/// Bytes of one chunk: the payload of one message on the wire.
+/// The size of a chunk, which is the payload of one network message.
 pub const CHUNK_BYTES: usize = 512 << 10;
-/// Chunks read before the network asks for them.
+/// Number of chunks to read ahead of the network.
 pub const READ_AHEAD: usize = 4;
 
 /// A local file that becomes a blob.
 #[derive(Debug, Clone)]
 pub struct PackFile {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// Its size, as recorded.
+    /// The file's recorded size.
     pub bytes: u64,
-    /// Its BLAKE3, as recorded.
+    /// The file's recorded BLAKE3.
     pub checksum: Checksum,
 }
 
-/// Where each file of a pack will lie, in order.
+/// The position of each file in the pack, in order.
 pub fn entries(files: &[PackFile]) -> Vec<BlobEntry> {
     let mut offset = HEADER_BYTES;
     let place = |file: &PackFile| {
@@ -52,12 +52,12 @@ pub fn packed_bytes(files: &[PackFile]) -> u64 {
     pack::pack_bytes(files.len(), files.iter().map(|file| file.bytes).sum())
 }
 
-/// Why a body ended early: kept aside, because a store may wrap or replace the error of a body.
+/// The error that ended a body. It is saved separately because a store may wrap or replace a body's error.
 #[derive(Debug, Clone, Default)]
 pub struct Failure(Arc<Mutex<Option<Error>>>);
 
 impl Failure {
-    /// A body, and a handle that tells later why it ended early.
+    /// Wraps a body, and returns it with a handle to the error that ends it.
     pub(crate) fn watch(body: ByteStream) -> (ByteStream, Failure) {
         let failure = Failure::default();
         let kept = failure.clone();
@@ -82,8 +82,8 @@ pub struct PackBody {
 }
 
 impl PackBody {
-    /// Start reading `files`. `on_file_bytes` is told how many bytes of files were handed on; it must be quick.
-    /// Must be called inside a tokio runtime.
+    /// Starts reading `files`. `on_file_bytes` is called with the number of file bytes sent and must not block. Must be
+    /// called inside a tokio runtime.
     pub fn new(files: Vec<PackFile>, on_file_bytes: impl Fn(u64) + Send + 'static) -> PackBody {
         let (sender, chunks) = mpsc::channel(READ_AHEAD);
         let failure = Failure::default();
@@ -94,7 +94,7 @@ impl PackBody {
                 Ok(()) | Err(Stop::Abandoned) => {}
                 Err(Stop::Failed(error)) => {
                     kept.set(&error);
-                    // A receiver that is gone no longer wants to know.
+                    // The receiver may already have been dropped.
                     let _ = producer.sender.blocking_send(Err(error));
                 }
             }
@@ -102,7 +102,7 @@ impl PackBody {
         PackBody { chunks, failure }
     }
 
-    /// A handle that tells later why the body ended early.
+    /// A handle to the error that ends the body, if any.
     pub fn failure(&self) -> Failure {
         self.failure.clone()
     }
@@ -117,7 +117,7 @@ impl Stream for PackBody {
 }
 
 enum Stop {
-    /// Nobody reads the body any more.
+    /// The body was dropped.
     Abandoned,
     Failed(Error),
 }
@@ -128,7 +128,7 @@ impl From<Error> for Stop {
     }
 }
 
-/// Reads into one chunk until it is full, so that many small files make few chunks.
+/// Fills each chunk completely, so that many small files produce few chunks.
 struct Producer<F> {
     sender: mpsc::Sender<Result<Bytes>>,
     on_file_bytes: F,

@@ -31,14 +31,15 @@ impl Repository {
             references.jobs().iter().filter(|job| **job != own).map(ToString::to_string).collect();
         let reused_bytes =
             references.packs.iter().filter(|(pack, _)| pack.prefix() != own).map(|(_, usage)| usage.bytes).sum();
-        // The first check keeps a broken snapshot from appearing. Only the second one is free of races.
+        // Checking before the info is written keeps a broken snapshot from appearing. Only the later check is
+        // race-free.
         self.check_references(&info, &references, &unusable?).await?;
         if !shared.is_empty() || origin.incremental || origin.schedule.is_some() {
             self.put_guard(&id).await?;
         }
         (info.totals, info.shared_prefixes) = (references.totals, Some(shared));
         self.write_stored_info(&StoredInfo { info: &info, origin, reused_bytes }).await?;
-        // Announced deletions must be read before the objects are looked for.
+        // Read the deletion intents before checking that the objects exist.
         let drops = concurrently(bases.to_vec(), |base| self.check_no_unannounced_drop(base).boxed());
         let (_, unusable) = try_join!(drops, self.unusable_objects())?;
         let (packs, own_folder) =
@@ -47,7 +48,8 @@ impl Repository {
         self.lock_snapshot(&info, references.packs.keys().copied().collect()).await
     }
 
-    /// A commit that is repeated after a fail-over must not bring back a snapshot that was dropped in between.
+    /// Checks that the snapshot's objects are complete and not being dropped. A commit repeated after a failover must
+    /// not bring back a snapshot that was dropped in between.
     async fn check_own_folder(&self, info: &SnapshotInfo) -> Result<()> {
         let (id, folder) = (info.id()?, self.folder(&info.label).await?);
         if self.drop_markers(&id, &folder).await?.iter().any(|marker| marker.pack_prefixes.contains(&info.pack_prefix))
@@ -76,7 +78,8 @@ impl Repository {
         )))
     }
 
-    /// Coffer 0.1.0 writes no intent. A drop that it began before the base was guarded shows only in its marker.
+    /// Fails if Coffer 0.1.0 is dropping the base. That version writes no intent, so a drop that began before the base
+    /// got its guard is visible only by its drop marker.
     async fn check_no_unannounced_drop(&self, base: SnapshotId) -> Result<()> {
         let markers = self.drop_markers(&base, &self.folder(base.label()).await?).await?;
         if markers.iter().all(|marker| marker.nonce.is_some()) {

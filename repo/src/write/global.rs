@@ -13,7 +13,7 @@ use coffer_stdx::{Error, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// Long enough to write two small objects.
+/// The lease duration for writing a global snapshot, which is only two small objects.
 const LEASE_MS: u64 = 600_000;
 
 /// A global snapshot to write.
@@ -21,11 +21,11 @@ const LEASE_MS: u64 = 600_000;
 pub struct NewGlobalSnapshot {
     /// Label and timestamp.
     pub id: SnapshotId,
-    /// Milliseconds since 1970 UTC.
+    /// The backup time, in milliseconds since 1970 UTC.
     pub backup_time_ms: u64,
-    /// The cluster that it describes.
+    /// The id of the cluster that the snapshot describes.
     pub cluster_id: String,
-    /// How it was requested.
+    /// How the snapshot was requested.
     pub origin: Origin,
 }
 
@@ -82,7 +82,7 @@ impl Repository {
         };
         let written = written.await;
         if written.is_err() && self.delete_leftovers(&id, &job, &stored.meta).await.is_err() {
-            // The lease tells PRUNE and VERIFY that the remains belong to a failed job.
+            // Keep the lease: it shows PRUNE and VERIFY that the leftovers belong to a failed job.
             return written;
         }
         if let Err(error) = self.release_lease(&name).await {

@@ -10,7 +10,7 @@ use crate::repository::objects::Packs;
 use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The referenced share of one pack.
+/// The referenced part of one pack.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Usage {
     pub(crate) bytes: u64,

@@ -1,8 +1,9 @@
 //! Decides which files of a tablet an incremental backup uploads and which it takes from its base. Pure.
 //!
-//! Replicas compact independently, so equal rows have different bytes. But a rowset's rows depend only on its version range.
-//! The rowsets of the replica and of the base are therefore cut into *spans*, the smallest ranges that no rowset with files
-//! crosses, and each span is taken from either side. The base's side is free, so it wins unless it has aged out.
+//! Replicas compact independently, so equal rows have different bytes. But a rowset's rows depend only on its version
+//! range. The rowsets of the replica and of the base are therefore cut into *spans*, the smallest version ranges that
+//! no rowset with files crosses, and each span is taken from either side. The base's side needs no upload, so it is
+//! preferred unless it has aged out (become too fragmented or wasteful).
 
 use crate::format::layout::PackId;
 use crate::format::manifest::{DeleteRecord, FileRecord, RowsetRecord, TabletRecord};
@@ -10,14 +11,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The first version that can have rows.
 const FIRST_LOAD: u64 = 2;
-/// A tablet's backup may have this many more files than the replica. Beyond it, it is reduced to [`REDUCED_EXTRA_FILES`].
+/// Maximum files that a tablet's backup may have beyond the replica's. A larger excess is cut to
+/// [`REDUCED_EXTRA_FILES`].
 const MAX_EXTRA_FILES: usize = 256;
 const REDUCED_EXTRA_FILES: usize = 192;
 /// Overwritten or deleted rows that take less space than this are never worth an upload.
 pub const MIN_WASTE_BYTES: u64 = 64 << 10;
-/// Tablets take turns to shed overwritten rows, so that retention never holds two copies of a whole table.
+/// Each tablet may be re-uploaded to remove overwritten rows once per this many backups (its turn). Turns are staggered
+/// so that retention never holds two copies of a whole table.
 const TURNS: u64 = 16;
-/// Stored rows, in percent of the replica's, from which a span is uploaded again: on the tablet's turn, and at any time.
+/// A span is uploaded again once its stored rows reach this percentage of the replica's: the first limit on the
+/// tablet's turn, the second at any time.
 const BLOAT_ON_TURN: u128 = 125;
 const BLOAT_ANY_TIME: u128 = 300;
 
@@ -28,11 +32,12 @@ pub struct Rules {
     pub unusable: BTreeSet<PackId>,
     /// Packs that are mostly unreferenced.
     pub sparse: BTreeSet<PackId>,
-    /// A counter that grows by one with each backup. `None` turns ageing off.
+    /// A counter that grows by one with each backup. `None` turns off ageing, the re-upload of wasteful old data.
     pub round: Option<u64>,
 }
 
-/// The tablet's turn. Fibonacci hashing spreads consecutive ids evenly.
+/// The round, modulo the number of turns, in which a tablet may be re-uploaded to remove overwritten rows. Fibonacci
+/// hashing spreads consecutive ids evenly.
 pub fn turn_of(tablet_id: u64) -> u64 {
     tablet_id.wrapping_mul(0x9E37_79B9_7F4A_7C15) / (u64::MAX / TURNS + 1)
 }
@@ -85,9 +90,11 @@ impl Span {
     }
 }
 
-/// The manifest record for `local`, whose files have no location yet. Files that the base provides get theirs.
+/// Builds the manifest record for `local`, whose files have no pack location yet. Files reused from the base get the
+/// base's location.
 ///
-/// `same_lineage` promises that the base is an earlier state of this very tablet. Without it only equal hashes are reused.
+/// `same_lineage` guarantees that the base is an earlier state of the same tablet. Without it, only files with equal
+/// hashes are reused.
 pub fn plan(mut local: TabletRecord, base: TabletRecord, same_lineage: bool, rules: &Rules) -> TabletRecord {
     match_hashes(&mut local, &base, rules);
     let identity = |tablet: &TabletRecord| (tablet.tablet_id, tablet.partition_id);

@@ -1,8 +1,8 @@
-//! Writing a snapshot. The order lives here: packs, then manifest parts, then meta, then info. Each may be repeated:
-//! content decides the name, so a repeated write replaces an object by itself.
+//! Writes a snapshot in order: packs, manifest parts, meta, info. Each write can be repeated: names are derived from
+//! content, so a repeat replaces an object with an identical one.
 //!
-//! A crash before [`Repository::write_info`] leaves an incomplete snapshot: no label is taken, nothing can be restored,
-//! [`Repository::delete_leftovers`] removes it. A crash after it leaves a complete one.
+//! A crash before [`Repository::write_info`] leaves an incomplete snapshot, which holds no label, cannot be restored
+//! and is removed by [`Repository::delete_leftovers`]. A crash after it leaves a complete snapshot.
 
 use crate::format::checksum::Checksum;
 use crate::format::info::{MAX_INFO_BYTES, MetaRef, Origin, SnapshotInfo, StoredInfo, to_json, to_json_within};
@@ -17,7 +17,8 @@ use coffer_store::{ByteStream, PutOptions, from_bytes};
 use std::collections::{BTreeSet, HashMap};
 
 impl Repository {
-    /// Write one pack of `bytes` bytes; it must not exist. [`Repository::missing_pack`] confirms many of them at once.
+    /// Writes a new pack of `bytes` bytes; it must not exist yet. Use [`Repository::missing_pack`] to confirm many
+    /// packs at once.
     pub async fn put_pack(&self, id: &PackId, body: PackBody, bytes: u64) -> Result<()> {
         let path = self.layout.pack(id);
         let failure = body.failure();
@@ -25,7 +26,7 @@ impl Repository {
         self.put(&path, Box::pin(body), options, || failure.get()).await
     }
 
-    /// The first of these packs that is missing or has another size. Takes one listing per folder, and the packs of one
+    /// Returns the first pack that is missing or has the wrong size. Costs one listing per folder; the packs of one
     /// upload task share a folder.
     pub async fn missing_pack(&self, packs: &[(PackId, u64)]) -> Result<Option<PackId>> {
         let folders: BTreeSet<String> = packs.iter().map(|(id, _)| self.layout.pack_folder(id)).collect();
@@ -33,12 +34,12 @@ impl Repository {
         Ok(packs.iter().find(|(id, bytes)| found.get(id).is_none_or(|stat| stat.bytes != *bytes)).map(|(id, _)| *id))
     }
 
-    /// Whether a pack is there with this size.
+    /// Whether the pack exists and has the given size.
     pub async fn has_pack(&self, id: &PackId, bytes: u64) -> Result<bool> {
         self.has_object(&self.layout.pack(id), bytes).await
     }
 
-    /// Remove a pack, for instance one whose writing failed half-way in an unknown state.
+    /// Deletes a pack, for example after a failed write left it in an unknown state.
     pub async fn delete_pack(&self, id: &PackId) -> Result<()> {
         let path = self.layout.pack(id);
         self.store.delete(&path, false).await.context(|| format!("delete pack '{path}'"))
@@ -53,7 +54,7 @@ impl Repository {
         self.put_object(snapshot, &object, body, bytes).await
     }
 
-    /// Whether a manifest part is there with this size.
+    /// Whether the manifest part exists and has the given size.
     pub async fn has_manifest(&self, snapshot: &SnapshotId, name: &str, bytes: u64) -> Result<bool> {
         checksum_in(name, "a manifest part")?;
         self.has_object(&self.layout.snapshot_object(snapshot.label(), name), bytes).await
@@ -67,7 +68,7 @@ impl Repository {
         }
     }
 
-    /// Write the catalog objects.
+    /// Writes the snapshot's meta object, which holds its catalog definitions.
     pub async fn write_meta(&self, snapshot: &SnapshotId, meta: &SnapshotMeta) -> Result<MetaRef> {
         let bytes = meta.encode()?;
         let object = object(snapshot, ObjectKind::Meta, &bytes);
@@ -76,12 +77,12 @@ impl Repository {
         Ok(MetaRef { name: object.name(), bytes: length })
     }
 
-    /// Commit the snapshot. Refused when a part it names is missing or has another size, and when a complete snapshot
-    /// has the label already; when that is this very job's (its first try, before a crash), it counts as done.
+    /// Commits the snapshot. Fails if a part that it names is missing or has the wrong size, or if another complete
+    /// snapshot has the label. Succeeds if this job has already committed, e.g. before a crash.
     ///
-    /// Two clusters may commit one label at the same moment: each looks again after it wrote, and takes its info back
-    /// when it sees another. As everybody writes before looking, at most one stays. The same look shows what was
-    /// unmounted or removed meanwhile. Both are `Unavailable`: the next try tells whether it is for good.
+    /// Two clusters may commit the same label concurrently. Each lists the folder again after writing, and deletes its
+    /// own info if it sees another, so at most one remains. That listing also detects a concurrent unmount or deletion.
+    /// Both cases return `Unavailable`; a retry shows whether the failure is permanent.
     pub async fn write_info(&self, info: &SnapshotInfo) -> Result<String> {
         self.write_info_as(info, None).await
     }
@@ -117,7 +118,7 @@ impl Repository {
         Ok(object.name())
     }
 
-    /// The name of the info when this job has committed already; an error when another has the label.
+    /// Returns the info's name if this job has already committed. Fails if another job holds the label.
     async fn committed(&self, snapshot: &SnapshotId, info: &SnapshotInfo, folder: &Folder) -> Result<Option<String>> {
         let mut ours = None;
         for (object, _) in folder.iter().filter(|(object, _)| object.kind == ObjectKind::Info) {
@@ -161,7 +162,7 @@ fn taken(info: &SnapshotInfo) -> Error {
     ))
 }
 
-/// Everything that an info names must be there in full before it is written.
+/// Checks that the meta and all manifest parts named by `info` exist with the right sizes.
 pub(crate) fn check_complete(info: &SnapshotInfo, folder: &Folder) -> Result<()> {
     let sizes: HashMap<String, u64> = folder.iter().map(|(object, bytes)| (object.name(), *bytes)).collect();
     let parts = info.manifests.iter().map(|part| (&part.name, part.bytes));

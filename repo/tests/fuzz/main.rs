@@ -26,7 +26,7 @@ fn inputs() -> Range<u64> {
     from.parse().unwrap()..to.parse().unwrap()
 }
 
-/// A figure of `/proc/self/status`, in KiB.
+/// Reads a field of `/proc/self/status`, in KiB.
 fn memory(field: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(field)).unwrap();
@@ -55,7 +55,7 @@ async fn no_input_causes_a_panic_or_a_large_allocation() {
         let (seconds, resident) = (begun.elapsed().as_secs_f64(), memory("VmHWM"));
         println!("{name}: {accepted} accepted, {refused} refused, {seconds:.1} s, peak RSS {resident} KiB");
         assert!(memory("VmPeak") <= limit, "{name}: an input of {:?} caused a large allocation", inputs());
-        // Otherwise the checksums stop every input, or the mutations change nothing.
+        // A skewed ratio means that checksums reject every input, or that the mutations change nothing.
         let total = accepted + refused;
         assert!(total < 1_000 || accepted.min(refused) > total / 50, "{name}: {accepted} of {total} accepted");
     }

@@ -1,6 +1,5 @@
 //! Mutations of bytes and of JSON text, driven by a seed.
 
-/// No input grows beyond this.
 const MAX_INPUT_BYTES: usize = 64 << 10;
 
 const NUMBERS: [u64; 14] =
@@ -33,7 +32,7 @@ const VALUES: [&str; 24] = [
     "\"__meta_é.é\"",
 ];
 
-/// SplitMix64, so that a seed means the same inputs with any version of any crate.
+/// SplitMix64, so that a seed generates the same inputs regardless of dependency versions.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
@@ -44,7 +43,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// 0 if `bound` is 0.
+    /// A random number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         (self.next() % bound.max(1) as u64) as usize
     }
@@ -90,7 +89,7 @@ pub(crate) fn bytes(random: &mut Random, input: &mut Vec<u8>) {
     input.truncate(MAX_INPUT_BYTES);
 }
 
-/// Mostly replaces values, which keeps the text well formed.
+/// Mutates JSON text. Most mutations replace values, which keeps it well formed.
 pub(crate) fn json(random: &mut Random, input: &mut Vec<u8>) {
     if random.below(4) == 0 {
         return bytes(random, input);
@@ -109,7 +108,7 @@ pub(crate) fn json(random: &mut Random, input: &mut Vec<u8>) {
     input.truncate(MAX_INPUT_BYTES);
 }
 
-/// The value of the first member at or after `from`.
+/// The byte range of the first JSON member value at or after `from`.
 fn value_after(text: &[u8], from: usize) -> Option<std::ops::Range<usize>> {
     let start = from + text[from..].windows(2).position(|pair| pair == b"\":")? + 2;
     let (mut depth, mut quoted) = (0, false);

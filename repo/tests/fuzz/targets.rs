@@ -85,7 +85,6 @@ impl Corpus {
         Corpus { files, seeds: seeds.into(), store, repository, id, pack, info }
     }
 
-    /// Make one input and parse it.
     pub(crate) async fn run(&self, target: Target, random: &mut Random) -> Result<()> {
         let seeds = &self.seeds[target as usize];
         assert!(!seeds.is_empty(), "tests/data has no object for {target:?}");
@@ -120,7 +119,7 @@ impl Corpus {
     async fn info(&self, name: &str, input: Vec<u8>) -> Result<()> {
         let path = self.repository.layout().snapshot_object(self.id.label(), name);
         let info = self.stored(&path, input, self.repository.read_info(&self.id)).await?;
-        // Readers go on to parse the names in it.
+        // Real readers also parse the names inside the info.
         for name in info.manifests.iter().map(|part| &part.name).chain([&info.meta.name]) {
             SnapshotObject::parse(name);
         }
@@ -169,7 +168,7 @@ fn repo_info(mut input: Vec<u8>, reseals: bool) -> Result<()> {
     RepositoryInfo::parse(&input, "__repo_info").map(drop)
 }
 
-/// Write the BLAKE3 of the header and of whatever the footer calls the trailer.
+/// Recomputes the pack's BLAKE3 over the header and the trailer range given by the footer.
 fn reseal_pack(input: &mut [u8]) {
     let header = pack::HEADER_BYTES as usize;
     let Some(footer) = input.len().checked_sub(pack::FOOTER_BYTES as usize).filter(|at| *at >= header) else { return };
@@ -178,7 +177,7 @@ fn reseal_pack(input: &mut [u8]) {
     input[footer + 16..footer + 48].copy_from_slice(hash.as_bytes());
 }
 
-/// Usually changes one record and keeps the framing intact.
+/// Mutates a manifest. Usually changes one record and keeps the framing intact.
 fn mutate_manifest(random: &mut Random, input: &mut Vec<u8>) {
     if random.below(4) == 0 {
         return mutate::bytes(random, input);

@@ -1,4 +1,4 @@
-//! A small snapshot, always the same: one table, two partitions, three tablets, four files in one pack.
+//! A small, fixed sample snapshot: one table, two partitions, three tablets, four files in one pack.
 
 use bytes::Bytes;
 use coffer_repo::body::{entries, packed_bytes};
@@ -13,15 +13,12 @@ use std::path::Path;
 /// Contents of the files, by tablet.
 pub(crate) const FILES: [(u64, &[&[u8]]); 3] =
     [(101, &[b"first file of tablet 101", b""]), (102, &[b"tablet 102"]), (103, &[b"the only file of tablet 103"])];
-/// What packs of the sample start with.
 pub(crate) const PREFIX: &str = "00c0ffee00c0ffee";
 
-/// The label and time of the sample.
 pub(crate) fn id() -> SnapshotId {
     SnapshotId::new("nightly-1", "2022-04-08-15-52-29").unwrap()
 }
 
-/// The catalog objects.
 pub(crate) fn meta() -> SnapshotMeta {
     let column = |name: &str, kind: ColumnType, key: bool| Column {
         name: name.to_owned(),
@@ -78,7 +75,6 @@ pub(crate) fn meta() -> SnapshotMeta {
     SnapshotMeta { format: 1, tables: vec![table], views: Vec::new(), pack_prefix: String::new() }
 }
 
-/// The pack of the sample; its id is fixed.
 pub(crate) fn pack_id() -> PackId {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&[0x00, 0xc0, 0xff, 0xee, 0x00, 0xc0, 0xff, 0xee]);
@@ -93,7 +89,7 @@ pub(crate) async fn write_all_but_info(repository: &Repository, dir: &Path, pack
     write_with(repository, dir, pack, (&meta(), &[])).await
 }
 
-/// The same with other catalog objects, and DELETEs in the last tablet.
+/// Like `write_all_but_info`, with the given meta and with DELETEs in the last tablet.
 pub(crate) async fn write_with(
     repository: &Repository,
     dir: &Path,
@@ -174,12 +170,12 @@ pub(crate) async fn write_with(
     }
 }
 
-/// Read everything of the sample back and compare it with what was written.
+/// Reads the whole sample back and compares it with what was written.
 pub(crate) async fn check(repository: &Repository) -> coffer_stdx::Result<()> {
     check_with(repository, (&meta(), &[])).await
 }
 
-/// The same of what `write_with` wrote.
+/// Like `check`, for a snapshot written by `write_with`.
 pub(crate) async fn check_with(
     repository: &Repository,
     (meta, deletes): (&SnapshotMeta, &[DeleteRecord]),

@@ -30,7 +30,7 @@ pub(crate) struct Job {
     attempts: Cell<u32>,
 }
 
-/// A snapshot that lacks only its commit.
+/// An uploaded snapshot that is not yet committed.
 pub(crate) struct Upload {
     pub(crate) info: SnapshotInfo,
     /// Reused files that the replica also has.

@@ -12,7 +12,6 @@ use std::collections::BTreeSet;
 const TABLET: u64 = 1;
 const EMPTY: [&str; 1] = ["__repo_info"];
 
-/// A repository, and a cluster with one tablet.
 struct Fixture {
     client: Client,
     tablet: Tablet,
@@ -78,7 +77,7 @@ impl Fixture {
         complete(self.repository().expire_snapshot(&job.id, &self.remover(), &|| Ok(()))).unwrap();
     }
 
-    /// Returns the warnings.
+    /// Drops the job's snapshot and returns the warnings.
     fn drop_snapshot(&self, job: &Job, remover: &Remover) -> Result<Vec<String>> {
         Ok(complete(self.repository().drop_snapshot(&job.id, remover, &|| Ok(())))?.1)
     }
@@ -167,7 +166,7 @@ fn a_dry_run_writes_nothing_and_matches_the_real_run() {
     assert_eq!(fixture.client.bucket().writes, writes);
     assert_eq!(fixture.prune(), planned);
     assert!(planned.problems.is_empty(), "{planned:?}");
-    // Three snapshot folders and two pack folders go. The running job keeps one of each.
+    // Three snapshot folders and two pack folders are deleted. The running job keeps one of each.
     assert_eq!(planned.items.len(), 7, "{planned:?}");
     assert_eq!(planned.items.iter().filter(|item| item.deleted).count(), 5, "{planned:?}");
     for item in &planned.items {
@@ -368,7 +367,7 @@ fn a_sparse_pack_ages_out_if_it_wastes_enough() {
     }
 }
 
-/// The requests of one more incremental backup, and of the PRUNE that frees it.
+/// Returns the request counts of one more incremental backup, and of the PRUNE that frees it.
 fn requests_with(snapshots: usize) -> (u64, u64) {
     let mut fixture = Fixture::new();
     let mut base = fixture.backup(None);

@@ -4,7 +4,7 @@ use crate::scheduler::{self, Step};
 use crate::world::{Event, Violation, World};
 use std::collections::BTreeMap;
 
-/// Fewer seeds, as in a replay, need not produce every event.
+/// Minimum number of seeds for requiring that every event occurs. A replay may run fewer.
 const SEEDS_FOR_COVERAGE: u64 = 100;
 const EVENTS: [Event; 14] = [
     Event::ReusedByHash,

@@ -13,10 +13,9 @@ const OPERATIONS_PER_ACTOR: usize = 2;
 /// A lease survives a pause of one round, but not of two.
 const ROUND_MS: u64 = LEASE_MS * 2 / 3;
 const MAX_PAUSE_ROUNDS: usize = 4;
-/// A seed takes a few hundred requests. This many means that something loops.
+/// Step limit that detects endless loops. A seed normally takes a few hundred requests.
 const MAX_STEPS: usize = 20_000;
 
-/// One line of the trace.
 pub(crate) struct Step {
     round: usize,
     actor: usize,
@@ -32,7 +31,8 @@ impl fmt::Display for Step {
     }
 }
 
-/// One such request in this many follows a pause. The dangerous ones act on a check that may have become stale.
+/// Returns n such that 1 in n of these requests is preceded by a pause. Pauses favour requests that act on a check that
+/// may have become stale.
 fn pause_odds(request: &Request) -> usize {
     match (request.verb, request.target) {
         (Verb::Put, Target::Info) | (Verb::Delete, Target::Pack) => 2,
@@ -68,7 +68,7 @@ struct Actor<'a> {
     world: &'a World,
     client: &'a Client,
     operations_left: usize,
-    /// The round in which it continues.
+    /// The round in which the actor resumes.
     wakes: usize,
     running: Option<(Operation, Task<'a>)>,
     paused_before: Option<Waiting>,
@@ -100,7 +100,7 @@ impl<'a> Actor<'a> {
         self.running = Some((operation, task));
     }
 
-    /// Decides one request, or pauses before it and returns `None`.
+    /// Picks the outcome of one request, or pauses before it and returns `None`.
     fn step(&mut self, round: usize) -> Option<Step> {
         let world = self.world;
         if self.running.is_none() {

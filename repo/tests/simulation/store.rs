@@ -34,7 +34,6 @@ pub(crate) enum Verb {
     Delete,
 }
 
-/// What a path refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Target {
     Pack,
@@ -60,7 +59,7 @@ impl Target {
     }
 }
 
-/// The fate of a request. "Before" and "after" are relative to its effect on the store.
+/// The simulated outcome of a request. "Before" and "after" are relative to its effect on the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Succeed,
@@ -92,7 +91,6 @@ impl fmt::Display for Request {
     }
 }
 
-/// A request that waits for its outcome.
 #[derive(Debug)]
 pub(crate) struct Waiting {
     pub(crate) request: Request,
@@ -102,7 +100,7 @@ pub(crate) struct Waiting {
 /// The state that all clients share.
 #[derive(Debug, Default)]
 pub(crate) struct Bucket {
-    /// In creation order, which does not depend on random names.
+    /// Objects in creation order, which does not depend on random names.
     objects: Vec<(ObjectInfo, Bytes)>,
     /// Every drop marker so far, including deleted ones.
     markers: Vec<String>,
@@ -110,7 +108,7 @@ pub(crate) struct Bucket {
     pub(crate) hidden: &'static [&'static str],
     pub(crate) now_ms: u64,
     pub(crate) requests: u64,
-    /// Puts and deletes.
+    /// Number of puts and deletes.
     pub(crate) writes: u64,
 }
 
@@ -169,7 +167,7 @@ impl Bucket {
 #[derive(Debug)]
 pub(crate) struct Connection {
     bucket: Arc<Mutex<Bucket>>,
-    /// `None` if requests succeed at once.
+    /// Requests waiting for the scheduler; `None` if requests succeed immediately.
     queue: Mutex<Option<Vec<Waiting>>>,
 }
 
@@ -262,7 +260,6 @@ impl Store for Connection {
     }
 }
 
-/// An open repository and its connection.
 pub(crate) struct Client {
     pub(crate) store: Arc<Connection>,
     pub(crate) repository: Repository,
@@ -286,7 +283,7 @@ impl Client {
         Client { store, repository }
     }
 
-    /// Takes one of the concurrent requests. `choose` is given their number.
+    /// Dequeues one of the waiting requests. `choose` maps their count to an index.
     pub(crate) fn next_request(&self, choose: impl FnOnce(usize) -> usize) -> Waiting {
         let mut guard = self.store.queue.lock().unwrap();
         let queue = guard.as_mut().unwrap();

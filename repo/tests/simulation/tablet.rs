@@ -8,7 +8,7 @@ const FIRST_VERSION: u64 = 2;
 #[derive(Clone)]
 pub(crate) struct Tablet {
     pub(crate) id: u64,
-    /// One per version.
+    /// One row per version.
     pub(crate) rows: Vec<u64>,
     /// The last version of each rowset.
     ends: Vec<u64>,
@@ -28,7 +28,7 @@ impl Tablet {
         self.rows.push(row);
     }
 
-    /// Merges two adjacent rowsets. `choose` is given the number of such pairs.
+    /// Merges two adjacent rowsets. `choose` maps the number of adjacent pairs to an index.
     pub(crate) fn compact(&mut self, choose: impl FnOnce(usize) -> usize) {
         if self.ends.len() > 1 {
             let first = choose(self.ends.len() - 1);
@@ -61,7 +61,6 @@ impl Tablet {
     }
 }
 
-/// The rows in the content of a file.
 pub(crate) fn decode(content: &[u8]) -> Vec<u64> {
     content.chunks_exact(8).map(|row| u64::from_le_bytes(row.try_into().unwrap())).collect()
 }

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub(crate) const CLUSTERS: usize = 2;
 const COMMIT_ATTEMPTS: usize = 2;
 
-/// The number identifies a backup and its snapshot.
+/// A simulated operation. The number in each variant identifies a backup and its snapshot.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Operation {
     /// Starts the backup, or continues it as a new leader.
@@ -28,7 +28,7 @@ pub(crate) enum Operation {
     Prune,
 }
 
-/// Something that the seeds must exercise.
+/// An event that the seeds must cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Event {
     ReusedByHash,
@@ -59,7 +59,7 @@ pub(crate) enum Violation {
     UnexpectedError,
 }
 
-/// What survives a leader's crash, and what users have been told.
+/// A backup's durable state: progress that survives a leader crash, and results reported to users.
 #[derive(Default)]
 struct Progress {
     uploaded: OnceCell<SnapshotInfo>,
@@ -80,7 +80,7 @@ impl Backup {
         self.progress.finished.get() || self.progress.cancelled.get()
     }
 
-    /// Its info may exist, even though the job has not reported FINISHED.
+    /// Whether the backup's info may exist, even if the job has not reported FINISHED.
     fn may_be_visible(&self) -> bool {
         self.progress.uploaded.get().is_some()
     }
@@ -91,19 +91,19 @@ impl Backup {
 }
 
 pub(crate) struct World {
-    /// Unscheduled, for setup and checks.
+    /// An unscheduled client, for setup and checks.
     pub(crate) observer: Client,
     pub(crate) events: RefCell<BTreeMap<Event, u64>>,
     pub(crate) violations: RefCell<Vec<(Violation, String)>>,
     rng: RefCell<SmallRng>,
-    /// By cluster. The clusters use the same ids and versions for different rows.
+    /// The tablets of each cluster. The clusters use the same ids and versions for different rows.
     tablets: RefCell<Vec<Vec<Tablet>>>,
     backups: RefCell<Vec<Rc<Backup>>>,
     restores: Cell<usize>,
 }
 
 impl World {
-    /// Starts with one finished backup.
+    /// Creates a world with one finished backup.
     pub(crate) fn new(seed: u64) -> World {
         let tablets: Vec<Tablet> = (1..=1 + seed % 2).map(Tablet::new).collect();
         let world = World {
@@ -120,7 +120,6 @@ impl World {
         world
     }
 
-    /// A number below `count`.
     pub(crate) fn pick(&self, count: usize) -> usize {
         self.rng.borrow_mut().next_u32() as usize % count
     }
@@ -158,7 +157,7 @@ impl World {
         }
     }
 
-    /// What a new leader or the user does about a crashed operation. `None` if nobody returns to it.
+    /// The operation that a new leader or the user runs after `crashed`; `None` if it is abandoned.
     pub(crate) fn recovery(&self, crashed: Operation) -> Option<Operation> {
         match (crashed, self.pick(4)) {
             (_, 0) => None,
@@ -196,7 +195,7 @@ impl World {
         number
     }
 
-    /// One cluster's clock is a day behind the store's, and the other's is a day ahead.
+    /// A cluster's `Remover`. One cluster's clock is a day behind the store's, and the other's is a day ahead.
     fn remover(&self, cluster: usize) -> Remover {
         let backups = self.backups.borrow();
         let ended = backups.iter().filter(|backup| backup.job.cluster == cluster && backup.has_ended());
@@ -306,7 +305,7 @@ impl World {
     }
 
     async fn remove(&self, repository: &Repository, cluster: usize, backup: &Backup, frees: bool) -> Result<()> {
-        // The drop would hide an earlier loss.
+        // Check first, because the drop would hide an earlier loss.
         self.check(backup);
         let (id, remover, dropped) = (&backup.job.id, self.remover(cluster), &backup.progress.dropped);
         let last_check = move || -> Result<()> {
@@ -328,7 +327,8 @@ impl World {
         Ok(())
     }
 
-    /// A hold does not stop a job from withdrawing its own snapshot, so it counts only if the job reports FINISHED.
+    /// Checks that a snapshot that must exist can be restored. A hold counts only if the job reports FINISHED, because
+    /// it does not stop a job from withdrawing its own snapshot.
     fn check(&self, backup: &Backup) {
         let held = backup.progress.held.get();
         if backup.progress.finished.get()

@@ -13,7 +13,7 @@ fn kind_of(path: &str) -> &'static str {
     KINDS.into_iter().find(|kind| path.contains(kind)).unwrap()
 }
 
-/// Damages a copy of `intact`. Returns it with the way it was damaged and the paths that changed.
+/// Damages a copy of `intact`. Returns the copy, the kind of damage and the changed paths.
 fn mutate(intact: &Objects, random: &mut StdRng) -> (Objects, &'static str, Vec<String>) {
     // Packs are chosen more often, because they have the most ways to break.
     let kinds = intact.keys().map(|path| kind_of(path)).collect::<BTreeSet<_>>().into_iter().chain(["/packs/"; 4]);
@@ -46,7 +46,7 @@ fn mutate(intact: &Objects, random: &mut StdRng) -> (Objects, &'static str, Vec<
     (objects, way.unwrap(), changed)
 }
 
-/// A removed info or key is named by its folder and timestamp, since its hash is lost with it.
+/// Whether the report names `path`. A removed info or key is matched without its hash, which is lost with it.
 fn names(report: &Report, path: &str) -> bool {
     report.findings.iter().any(|finding| path.starts_with(finding.object.trim_end_matches('*')))
 }

@@ -33,7 +33,7 @@ pub(crate) struct Fixture {
     credential: Credential,
     /// The files of each table, oldest first. Snapshot n has the first n + 1.
     files: Vec<Vec<FileRecord>>,
-    /// What the replicas still have.
+    /// The source files that the replicas still have, by hash.
     pub(crate) sources: HashMap<Checksum, Vec<PathBuf>>,
     _dir: tempfile::TempDir,
 }
@@ -109,7 +109,7 @@ impl Fixture {
         commit(repository, "again", PackPrefix::random(), &self.files).await
     }
 
-    /// The labels and partitions that a restore cannot read. Whatever it does read must be what was backed up.
+    /// The labels and partitions that a restore cannot read. Asserts that all readable data matches the backup.
     pub(crate) async fn unrestorable(&self, repository: &Repository) -> BTreeSet<(String, String)> {
         let mut lost = BTreeSet::new();
         for (number, label) in LABELS.into_iter().enumerate() {

@@ -36,7 +36,7 @@ async fn damage_is_recorded_for_every_snapshot_that_shares_it_and_is_never_reuse
     let finding = &report.findings[0];
     assert_eq!((&finding.object, report.damaged_snapshots), (&fixture.pack(1).1, 2));
     assert!(finding.snapshots.iter().eq(["s1", "s2"]) && finding.partitions.iter().eq(["d.t0.p"]), "{finding:?}");
-    // Verifying another snapshot forgets nothing, and a quick check still reports what is known.
+    // Verifying another snapshot keeps the recorded damage, and a quick check still reports it.
     run_job(&repository, &label("s0"), &repository).await.unwrap();
     assert_eq!(health(&repository).await, [(false, 7), (true, 7), (true, 0)]);
     let quick = Request { depth: Depth::Quick, ..label("s2") };
@@ -82,7 +82,7 @@ async fn a_shared_pack_is_read_once_and_selections_cover_their_share() {
         repository.verify(&Request { selection, ..everything() }, &()).await.unwrap();
         std::mem::take(&mut *reads.lock().unwrap())
     };
-    // The large pack takes two ranges.
+    // The large pack is read in two ranges.
     assert_eq!(read(Selection::All).await.len(), 4);
     let halves =
         [(0, u64::MAX / 2), (u64::MAX / 2 + 1, u64::MAX)].map(|(first, last)| Selection::Range { first, last });
@@ -125,7 +125,7 @@ async fn a_repair_heals_what_it_can_and_another_replica_the_rest() {
         let repository = fixture.open(store_of(&flipped(&fixture, 0, &[2_000, 280_000])).await).await.unwrap();
         let mut first = fixture.sources.clone();
         first.retain(|_, paths| !paths[0].ends_with("140000"));
-        // A file that is not the blob must not be used.
+        // A source file whose content does not match the blob must not be used.
         first.values_mut().for_each(|paths| paths.insert(0, paths[0].with_file_name("500")));
         for (sources, lost) in
             [(&HashMap::new(), &["d.t0.p", "d.t1.p"][..]), (&first, &["d.t1.p"]), (&fixture.sources, &[])]

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// The fixture on disk, so old that only references keep its objects.
+/// The fixture in a directory, aged so that only references protect its objects from deletion.
 struct Disk {
     repository: Repository,
     root: PathBuf,
@@ -72,7 +72,7 @@ impl Disk {
         [0, 1, 2].map(|number| self.dir.path().join(fixture.pack(number).1).exists())
     }
 
-    /// `s1` is unreadable. With `s2` gone, only `s1` needs the second pack.
+    /// Checks that the unreadable snapshot `s1` protects the second pack, which only it needs once `s2` is gone.
     async fn check_protected(&self, fixture: &Fixture, case: &str) {
         assert!(self.drop("s2").await.unwrap_err().message().contains("nothing was removed"), "{case}");
         self.expire("s2").await.unwrap();

@@ -1,16 +1,16 @@
-//! CRC32 and CRC32C with the instructions that processors have for them, under the names of the `crc` crate.
+//! Hardware-accelerated CRC32 and CRC32C behind the API of the `crc` crate.
 //!
-//! hdfs-native sums every byte it carries with that crate, whose tables took a quarter of all the processor time of an
-//! upload. Only what hdfs-native uses is here; anything else fails to compile.
+//! hdfs-native checksums every byte with that crate, whose table-based code took a quarter of an upload's CPU time.
+//! Only the API that hdfs-native uses is provided; anything else fails to compile.
 
 use std::marker::PhantomData;
 
-/// The sum of Hadoop's `CHECKSUM_CRC32`.
+/// The algorithm of Hadoop's `CHECKSUM_CRC32`.
 pub const CRC_32_ISO_HDLC: Algorithm = Algorithm::Crc32;
-/// The sum of Hadoop's `CHECKSUM_CRC32C`.
+/// The algorithm of Hadoop's `CHECKSUM_CRC32C`.
 pub const CRC_32_ISCSI: Algorithm = Algorithm::Crc32c;
 
-/// Which sum.
+/// A CRC algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
     /// Polynomial 0x04c11db7.
@@ -19,18 +19,18 @@ pub enum Algorithm {
     Crc32c,
 }
 
-/// Would be the size of the tables; there are none.
+/// Placeholder for the `crc` crate's lookup table parameter. This implementation has no tables.
 #[derive(Debug, Clone, Copy)]
 pub struct Table<const LANES: usize>;
 
-/// Makes sums of `W`.
+/// Computes checksums of type `W`.
 #[derive(Debug)]
 pub struct Crc<W, I> {
     algorithm: Algorithm,
     of: PhantomData<(W, I)>,
 }
 
-/// A sum being made.
+/// An incremental checksum computation.
 #[derive(Debug, Clone)]
 pub struct Digest {
     algorithm: Algorithm,
@@ -38,26 +38,26 @@ pub struct Digest {
 }
 
 impl<const LANES: usize> Crc<u32, Table<LANES>> {
-    /// For one algorithm.
+    /// Creates a calculator for `algorithm`.
     pub const fn new(algorithm: &'static Algorithm) -> Self {
         Crc { algorithm: *algorithm, of: PhantomData }
     }
 
-    /// The sum of these bytes.
+    /// Returns the checksum of `bytes`.
     pub fn checksum(&self, bytes: &[u8]) -> u32 {
         let mut digest = self.digest();
         digest.update(bytes);
         digest.finalize()
     }
 
-    /// Begin a sum.
+    /// Starts an incremental checksum.
     pub const fn digest(&self) -> Digest {
         Digest { algorithm: self.algorithm, sum: 0 }
     }
 }
 
 impl Digest {
-    /// Add bytes.
+    /// Adds `bytes` to the checksum.
     pub fn update(&mut self, bytes: &[u8]) {
         self.sum = match self.algorithm {
             Algorithm::Crc32 => {
@@ -69,7 +69,7 @@ impl Digest {
         };
     }
 
-    /// The sum.
+    /// Returns the final checksum.
     pub const fn finalize(self) -> u32 {
         self.sum
     }
@@ -79,7 +79,7 @@ impl Digest {
 mod tests {
     use super::*;
 
-    /// The check values of the catalogue of parametrised CRC algorithms.
+    /// Uses the check values from the Catalogue of Parametrised CRC Algorithms.
     #[test]
     fn sums_are_those_of_the_standards_in_one_piece_or_several() {
         for (algorithm, check) in [(&CRC_32_ISO_HDLC, 0xcbf4_3926), (&CRC_32_ISCSI, 0xe306_9283)] {

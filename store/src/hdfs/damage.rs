@@ -1,9 +1,9 @@
-//! Tells a damaged block from an outage after a read has failed.
+//! Distinguishes a damaged block from an outage after a failed read.
 //!
-//! hdfs-native reports "All DataNodes failed" for a wrong checksum, a missing replica and a refused connection alike. A block
-//! is damaged only on evidence about every replica; anything else stays a transient error. With simple authentication each
-//! DataNode is asked directly. With Kerberos, which those requests do not speak, the block counts as damaged if its DataNodes
-//! answer, another read succeeds, and this read keeps failing.
+//! hdfs-native reports "All DataNodes failed" for a wrong checksum, a missing replica and a refused connection alike. A
+//! block counts as damaged only with evidence about every replica; anything else stays a transient error. With simple
+//! authentication each DataNode is queried directly. Those queries do not support Kerberos, so there a block counts as
+//! damaged if its DataNodes respond, another read succeeds, and this read keeps failing.
 
 use super::pool::{ANSWER_WITHIN, Cluster};
 use super::replica::{self, DatanodeId, Replica};
@@ -15,15 +15,16 @@ use hdfs_native::HdfsError;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Bytes that are read again from where the read failed. This covers a DataNode's largest packet.
+/// Bytes to re-read from the offset of the failure. This covers a DataNode's largest packet.
 const PROBE_BYTES: u64 = 1 << 20;
-/// How often a read must fail again before Kerberos clusters call it damage.
+/// With Kerberos, the number of times a re-read must fail before the block counts as damaged.
 const CONFIRMATIONS: u32 = 2;
-/// A repeated read that takes longer has met a DataNode that hangs.
+/// Timeout for a re-read. Exceeding it indicates a hung DataNode.
 const REREAD_TIMEOUT: Duration = Duration::from_secs(3);
 const MISSING: &str = "HDFS has no readable replica of the block";
 
-/// Whether the error is about an HDFS block that may come back with a DataNode or its disk. Holds through a broker too.
+/// Whether the error reports a missing HDFS block, which may return with its DataNode or disk. Also works for errors
+/// relayed by a broker.
 pub fn is_missing_block(error: &Error) -> bool {
     error.message().contains(MISSING)
 }
@@ -33,7 +34,7 @@ enum Damage {
     Missing,
 }
 
-/// A read that stopped at the start of `rest`.
+/// A read that failed at the start of `rest`, the range that is still unread.
 pub(super) struct FailedRead<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) path: &'a str,
@@ -41,7 +42,7 @@ pub(super) struct FailedRead<'a> {
 }
 
 impl FailedRead<'_> {
-    /// `Corrupt` if the block is damaged, otherwise `error` as [`failure::failed`] describes it.
+    /// Returns `Corrupt` if the block is damaged, otherwise `error` converted by [`failure::convert`].
     pub(super) async fn classify(&self, doing: &str, error: HdfsError) -> Error {
         let damage = match tried_nodes(&error) {
             Some(nodes) if self.cluster.settings.kerberos.is_some() => self.infer(&nodes).await,
@@ -93,7 +94,7 @@ impl FailedRead<'_> {
         Some(Damage::Missing)
     }
 
-    /// Reads the first packet of `range` with fresh block locations. `None` if it cannot be tried, or takes too long.
+    /// Reads the first packet of `range` with fresh block locations. `None` if the read cannot start or times out.
     async fn reread(&self, path: &str, range: Range<u64>) -> Option<Result<(), HdfsError>> {
         let opened = self.cluster.ask_once("open a file again", ANSWER_WITHIN, |client| {
             let path = path.to_owned();

@@ -1,10 +1,11 @@
-//! Which DataNode a write failed at. hdfs-native reports "connection refused" without an address, and does not show
-//! where a block was to go; so after a failure the NameNode is asked for the locations of the file's last block, in a
-//! few lines of Hadoop's RPC, and each of them is tried. With Kerberos the question is not asked: the message then names
-//! the cluster only.
+//! Identifies the DataNode that caused a write failure.
 //!
-//! A DataNode whose disk is full just ends the connection. The NameNode knows how much room it has, a heartbeat late. What
-//! counts as full is what the DataNode itself has for `dfs.blocksize`: hdfs-native does not tell it how large blocks are.
+//! hdfs-native reports "connection refused" without an address, and does not expose a block's target DataNodes. After a
+//! failure, a minimal Hadoop RPC client asks the NameNode for the locations of the file's last block, and each location
+//! is probed. With Kerberos this is skipped, and the message names only the cluster.
+//!
+//! A DataNode with a full disk simply closes the connection. The NameNode learns its free space one heartbeat later.
+//! The DataNode's own `dfs.blocksize` decides what counts as full, because hdfs-native does not send it the block size.
 
 use super::failure::HOSTNAME_ADVICE;
 use super::pool::Cluster;
@@ -18,19 +19,18 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-/// For the question to one NameNode.
+/// Timeout for one RPC to one NameNode.
 const ASK_WITHIN: Duration = Duration::from_secs(3);
-/// For one connection to a DataNode.
+/// Timeout for one connection probe of a DataNode.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
-/// Largest answer, bytes.
 const ANSWER_BYTES: usize = 1 << 20;
-/// A DataNode that takes connections and yet failed may be full, which the NameNode learns from its next heartbeat: how
-/// often to ask, and how long to wait before each time but the first.
+/// Number of free space checks, `HEARTBEAT` apart. A DataNode that failed but accepts connections may be full, which
+/// the NameNode learns only from its next heartbeat.
 const ROOM_ASKED: u32 = 5;
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// What a DataNode usually wants to have free for one more block, bytes.
+/// The default HDFS block size, which a DataNode needs free to accept another block.
 pub(super) const USUAL_BLOCK: u64 = 128 << 20;
-/// DataNodes tried.
+/// Maximum number of DataNodes to probe.
 const MOST_DATANODES: usize = 8;
 
 const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
@@ -38,8 +38,8 @@ const PROTOCOL: &str = "org.apache.hadoop.hdfs.protocol.ClientProtocol";
 const PREAMBLE: &[u8] = b"hrpc\x09\x00\x00";
 const CONTEXT_CALL: i32 = -3;
 
-/// `error` with the DataNodes that are to blame, when they can be found. `path` is the file that was being written, in
-/// blocks of so many bytes.
+/// Adds the responsible DataNodes to `error`, if they can be identified. `path` is the file that was being written, and
+/// `block_bytes` its block size.
 pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u64>, error: Error) -> Error {
     let settings = &cluster.settings;
     if settings.kerberos.is_some() {
@@ -66,20 +66,20 @@ pub(super) async fn explain(cluster: &Cluster, path: &str, block_bytes: Option<u
             return no_room(format!("DataNode {}", full.address), full.free);
         }
     }
-    // The block was given up, so that nobody knows where it was to be.
+    // The block was abandoned and its locations are unknown, so check the whole cluster's free space.
     if said.is_empty()
         && let Some(room) = room(settings).await
         && room < block
     {
         return no_room(settings.name(), room);
     }
-    // The NameNode has just answered, so a connection that failed was not its, whatever was guessed before.
+    // The NameNode has just responded, so drop any earlier guess that it caused the failed connection.
     let head = if said.iter().all(|node| node.answers) { format!("{};", error.message()) } else { format!("{doing}:") };
     let said: Vec<String> = said.into_iter().map(|node| node.said).collect();
     if said.is_empty() { error } else { Error::new(error.kind(), format!("{head} {}", said.join("; "))) }
 }
 
-/// What is known when no DataNode may be asked for.
+/// Generic advice for Kerberos clusters, where the DataNodes cannot be looked up.
 fn with_kerberos(settings: &ClusterSettings) -> String {
     let protection = match settings.properties.get("dfs.data.transfer.protection") {
         None => "set dfs.data.transfer.protection to the value in the cluster's hdfs-site.xml".to_owned(),
@@ -90,7 +90,7 @@ fn with_kerberos(settings: &ClusterSettings) -> String {
     format!("a DataNode failed: {protection}; {HOSTNAME_ADVICE}")
 }
 
-/// Which DataNodes of a file that is being written answer nothing; none when all do, or when they cannot be found.
+/// Describes the unresponsive DataNodes of a file being written. `None` if all respond or none can be located.
 pub(super) async fn silence(settings: &ClusterSettings, path: &str) -> Option<String> {
     if settings.kerberos.is_some() {
         return Some(with_kerberos(settings));
@@ -100,7 +100,6 @@ pub(super) async fn silence(settings: &ClusterSettings, path: &str) -> Option<St
     (!silent.is_empty()).then(|| silent.join("; "))
 }
 
-/// A DataNode that was tried.
 struct Tried {
     address: String,
     answers: bool,
@@ -114,7 +113,7 @@ impl Tried {
     }
 }
 
-/// What each DataNode of the file's last block says to a connection.
+/// Probes each DataNode of the file's last block with a connection.
 async fn tried(settings: &ClusterSettings, path: &str) -> Vec<Tried> {
     let request = BlockLocationsRequest { path: path.to_owned(), offset: 0, length: i64::MAX as u64 };
     let answer = ask(settings, "getBlockLocations", &request.encode_length_delimited_to_vec()).await;
@@ -132,7 +131,7 @@ async fn tried(settings: &ClusterSettings, path: &str) -> Vec<Tried> {
     futures::future::join_all(tries).await
 }
 
-/// Its address as it is used, and why it cannot be reached, if so.
+/// Returns the address used for the DataNode and, if it is unreachable, the reason with advice.
 async fn describe(node: &DatanodeId, by_hostname: bool) -> (String, Option<String>) {
     let (used, other) = (node.address(by_hostname), node.address(!by_hostname));
     let Err(cause) = connects(&used).await else { return (used, None) };
@@ -150,11 +149,12 @@ async fn describe(node: &DatanodeId, by_hostname: bool) -> (String, Option<Strin
     (used, Some(said))
 }
 
-/// Whether a DataNode takes a connection and ends it when we do. The system takes connections for a process that hangs.
+/// Checks that a DataNode accepts a connection and closes it after we do. Accepting alone proves nothing, because the
+/// kernel accepts connections for a hung process.
 pub(super) async fn connects(address: &str) -> Result<(), String> {
     let ended = async {
         let mut connection = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-        // However it ends.
+        // Any form of close counts, including a reset.
         let _ = connection.shutdown().await;
         let _ = connection.read_u8().await;
         Ok(())
@@ -165,16 +165,16 @@ pub(super) async fn connects(address: &str) -> Result<(), String> {
 
 /// Bytes left on the disks of all DataNodes; `None` if no DataNode is alive, or no NameNode answers.
 pub(super) async fn room(settings: &ClusterSettings) -> Option<u64> {
-    // A request without fields.
+    // An empty request: just a length prefix of 0.
     let answer = ask(settings, "getFsStats", &[0]).await?;
     let mut answer = answer.as_slice();
     ResponseHeader::decode_length_delimited(&mut answer).ok()?;
     let stats = StatsResponse::decode_length_delimited(&mut answer).ok()?;
-    // Without a live DataNode there are no disks at all, which is another matter.
+    // Zero capacity means that no DataNode is alive, not that the disks are full.
     (stats.capacity > 0).then_some(stats.remaining)
 }
 
-/// Ask the NameNodes in turn.
+/// Sends an RPC to each NameNode in turn until one succeeds.
 async fn ask(settings: &ClusterSettings, method: &str, request: &[u8]) -> Option<Vec<u8>> {
     for namenode in &settings.namenodes {
         let asked = timeout(ASK_WITHIN, ask_one(settings, &namenode.address, method, request)).await;
@@ -185,7 +185,6 @@ async fn ask(settings: &ClusterSettings, method: &str, request: &[u8]) -> Option
     None
 }
 
-/// Ask a NameNode.
 async fn ask_one(settings: &ClusterSettings, address: &str, method: &str, request: &[u8]) -> Option<Vec<u8>> {
     let mut connection = TcpStream::connect(address).await.ok()?;
     let mut sent = PREAMBLE.to_vec();
@@ -202,7 +201,7 @@ async fn ask_one(settings: &ClusterSettings, address: &str, method: &str, reques
     }
     let mut answer = vec![0; length];
     connection.read_exact(&mut answer).await.ok()?;
-    // A NameNode that stands by refuses.
+    // A standby NameNode rejects the call.
     let head = ResponseHeader::decode_length_delimited(answer.as_slice()).ok()?;
     (head.status == 0).then_some(answer)
 }
@@ -228,7 +227,7 @@ fn located(answer: &[u8]) -> Option<Vec<DatanodeInfo>> {
     Some(block.nodes)
 }
 
-/// Who this process is, as Hadoop's client and hdfs-native see it.
+/// This process's user name, determined as Hadoop's client and hdfs-native do.
 fn own_user() -> Option<String> {
     std::env::var("HADOOP_USER_NAME").or_else(|_| std::env::var("USER")).ok().or_else(|| Some("root".to_owned()))
 }
@@ -238,7 +237,7 @@ fn header(client: &[u8], call: i32) -> Vec<u8> {
     header.encode_length_delimited_to_vec()
 }
 
-/// Append a message of these parts, with its length.
+/// Appends a length-prefixed message made of `parts`.
 fn frame(sent: &mut Vec<u8>, parts: &[&[u8]]) {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     sent.extend_from_slice(&(length as u32).to_be_bytes());
@@ -249,7 +248,7 @@ fn frame(sent: &mut Vec<u8>, parts: &[&[u8]]) {
 struct RequestHead {
     #[prost(int32, required, tag = "1")]
     kind: i32,
-    // Written even when it is 0, which the NameNode insists on.
+    // The NameNode requires this field even when it is 0.
     #[prost(int32, required, tag = "2")]
     operation: i32,
     #[prost(sint32, required, tag = "3")]
@@ -368,7 +367,7 @@ mod tests {
             listener
         });
         let node = |ip: &str, host: &str| DatanodeId { ip_addr: ip.to_owned(), host_name: host.to_owned(), xfer_port };
-        // Nobody listens on 127.0.0.2, as the listener took one address only.
+        // 127.0.0.2 refuses connections, because the listener is bound to 127.0.0.1 only.
         let said = describe(&node("127.0.0.2", "127.0.0.1"), false).await.1.unwrap();
         assert!(said.contains(&format!("DataNode 127.0.0.2:{xfer_port} (127.0.0.1) cannot be reached")), "{said}");
         assert!(said.contains("set dfs.client.use.datanode.hostname = true"), "{said}");

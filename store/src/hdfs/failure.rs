@@ -1,7 +1,7 @@
-//! What HDFS says when something fails, as errors of ours: which call, which host and port, why, and what to set.
+//! Converts HDFS errors to Coffer errors that name the call, the host and port, the cause and the setting to change.
 //!
-//! Kinds follow the Java exception that the NameNode names. What is not known by name is taken for transient: a lost
-//! connection, a NameNode that changes roles, a block that is not there yet.
+//! The error kind follows the Java exception class that the NameNode reports. Unrecognised errors count as transient: a
+//! lost connection, a NameNode fail-over, a block that is not available yet.
 
 use super::replica::DatanodeId;
 use super::settings::{ClusterSettings, Kerberos};
@@ -10,12 +10,10 @@ use coffer_stdx::{Error, ErrorKind};
 use hdfs_native::HdfsError;
 use std::io;
 
-/// What to do when DataNodes cannot be reached.
 pub(super) const HOSTNAME_ADVICE: &str = "when DataNodes announce addresses that cannot be reached from here, set \
                                dfs.client.use.datanode.hostname = true";
 const LOGIN_ADVICE: &str = "set kerberos_principal and kerberos_keytab, and check that the realm's KDC is in krb5.conf";
 
-/// `error`, met while `doing` something at `cluster`.
 pub(super) fn failed(doing: &str, cluster: &ClusterSettings, error: HdfsError) -> Error {
     let (kind, cause) = explained(cluster, error);
     // The NameNode reports this as a plain IOException.
@@ -23,7 +21,7 @@ pub(super) fn failed(doing: &str, cluster: &ClusterSettings, error: HdfsError) -
     Error::new(kind, format!("{doing}: {cause}")).with_reason(not_placed.then_some(Reason::BlockNotPlaced))
 }
 
-/// Nothing came within the time given.
+/// The error for a call that got no response within `seconds`.
 pub(super) fn silent(doing: &str, cluster: &ClusterSettings, seconds: u64) -> Error {
     let name = cluster.name();
     Error::timeout(format!(
@@ -32,22 +30,22 @@ pub(super) fn silent(doing: &str, cluster: &ClusterSettings, seconds: u64) -> Er
     ))
 }
 
-/// Whether the failure is that of a DataNode, which `diagnose` may find.
+/// Whether a DataNode caused the error. `diagnose` may identify which one.
 pub(super) fn blames_datanodes(error: &HdfsError) -> bool {
     match error {
         HdfsError::DataTransferError(_) => true,
-        // The connection to a NameNode reports its end in these words; others are those to DataNodes.
+        // A lost NameNode connection mentions "RPC listener"; other I/O errors come from DataNodes.
         HdfsError::IOError(error) => !error.to_string().contains("RPC listener"),
         _ => false,
     }
 }
 
-/// Whether a path names nothing because a part of it is a file.
+/// Whether the error says that a parent component of the path is a file.
 pub(super) fn runs_through_a_file(error: &HdfsError) -> bool {
     matches!(error, HdfsError::RPCError(class, _) if class.ends_with(".ParentNotDirectoryException"))
 }
 
-/// Whether trying the same write again, perhaps on other DataNodes, may help.
+/// Whether retrying the write, possibly on other DataNodes, may succeed.
 pub(super) fn worth_another_try(error: &Error) -> bool {
     error.kind().is_transient() || error.reason() == Some(Reason::BlockNotPlaced)
 }
@@ -99,7 +97,7 @@ fn connection(cluster: &ClusterSettings, error: &io::Error) -> (ErrorKind, Strin
             "; nothing listens there: is this the RPC port of a running NameNode \
                                              (that of fs.defaultFS, not the one of its web page)?"
         }
-        // The library keeps the refusal of a cluster that wants Kerberos to itself.
+        // hdfs-native hides the rejection from a cluster that requires Kerberos.
         io::ErrorKind::ConnectionAborted if cluster.kerberos.is_none() => {
             "; it closed the connection: it is stopping, it requires Kerberos (set hadoop.security.authentication = \
              kerberos, kerberos_principal and kerberos_keytab), or this is not the RPC port of a NameNode (that of \
@@ -117,7 +115,7 @@ fn connection(cluster: &ClusterSettings, error: &io::Error) -> (ErrorKind, Strin
     (kind, format!("{name}: {text}{advice}"))
 }
 
-/// A Java exception, by its class.
+/// Maps a Java exception to an error kind and message, by its class.
 fn refused(cluster: &ClusterSettings, class: &str, message: &str) -> (ErrorKind, String) {
     let short = class.rsplit(['.', '$']).next().unwrap_or(class);
     let text = first_line(message);
@@ -151,7 +149,7 @@ fn refused(cluster: &ClusterSettings, class: &str, message: &str) -> (ErrorKind,
         | "QuotaExceededException" => {
             (ErrorKind::NoSpace, format!("quota exceeded at {name}: {text}; free space or raise the quota"))
         }
-        // hdfs-native does not ask again.
+        // hdfs-native does not retry this exception.
         "NotReplicatedYetException" => {
             let busy = "DataNodes are late to report a block; are they, or the NameNode, overloaded?";
             (ErrorKind::Unavailable, format!("{name}: {busy} ({text})"))
@@ -178,7 +176,7 @@ fn refused(cluster: &ClusterSettings, class: &str, message: &str) -> (ErrorKind,
 
 fn login(cluster: &ClusterSettings, error: &HdfsError) -> (ErrorKind, String) {
     let text = error.to_string();
-    // The KDC may be back in a moment; everything else is a matter of keys and names.
+    // An unreachable KDC is transient; other login failures are credential errors.
     let kind = match text.contains("Cannot contact any KDC") || text.contains("Cannot find KDC") {
         true => ErrorKind::Unavailable,
         false => ErrorKind::Denied,
@@ -189,7 +187,7 @@ fn login(cluster: &ClusterSettings, error: &HdfsError) -> (ErrorKind, String) {
     (kind, format!("Kerberos login {who} at {name} failed: {}; {advice}", first_line(&text)))
 }
 
-/// What to do about a login that failed for this reason: clocks and old tickets are no matter of keys and names.
+/// Advice for a failed login. Clock skew and expired tickets need different advice from wrong keys or principals.
 fn login_advice(reason: &str, kerberos: Option<&Kerberos>) -> &'static str {
     let has_keytab = kerberos.is_some_and(|one| one.keytab.is_some() || one.keytab_content.is_some());
     let says = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
@@ -216,7 +214,7 @@ fn first_line(message: &str) -> &str {
     line.split_once("\\n\\tat ").map_or(line, |(line, _)| line)
 }
 
-/// hdfs-native shows the records of all DataNodes it tried; their addresses are enough.
+/// Shortens hdfs-native's dump of the DataNodes it tried to their addresses.
 fn datanodes(message: &str) -> String {
     let what = message.split_once(": [").map_or(message, |(what, _)| what);
     let show = |node: &DatanodeId| format!("{}:{} ({})", node.ip_addr, node.xfer_port, node.host_name);

@@ -1,7 +1,7 @@
-//! Names of objects as names of files: HDFS allows no `:`, which becomes `%3A`. A `%` is changed only where it would be
-//! taken for the result of that, so that ordinary names stay as they are.
+//! Escapes object paths for HDFS, which does not allow `:`. A `:` becomes `%3A`. A `%` is escaped only where it could
+//! be mistaken for an escape, so ordinary names are unchanged.
 
-/// The path of a file for the path of an object.
+/// Converts an object path to an HDFS file path.
 pub(super) fn encoded(object: &str) -> String {
     let mut file = String::with_capacity(object.len());
     for (at, c) in object.char_indices() {
@@ -14,7 +14,7 @@ pub(super) fn encoded(object: &str) -> String {
     file
 }
 
-/// The path of the object in a file.
+/// Converts an HDFS file path back to an object path.
 pub(super) fn decoded(file: &str) -> String {
     let mut object = String::with_capacity(file.len());
     let mut rest = file;
@@ -30,7 +30,7 @@ pub(super) fn decoded(file: &str) -> String {
     object
 }
 
-/// Whether a `%` before this would be decoded.
+/// Whether a `%` followed by `after` would be decoded as an escape.
 fn is_taken_for_ours(after: &str) -> bool {
     after.trim_start_matches("25").starts_with("3A")
 }

@@ -1,9 +1,8 @@
-//! Connections to HDFS clusters, shared by all stores of this process.
+//! A process-wide pool of HDFS clients.
 //!
-//! A client of hdfs-native that has written a file keeps a task and a connection until its runtime ends, so clients are
-//! not made for each store but kept here: one per cluster and identity, on a runtime of its own that lives as long as
-//! the process. That runtime also keeps what blocks inside (Kerberos libraries talk to a KDC with blocking calls) and
-//! what panics inside away from the caller.
+//! An hdfs-native client that has written a file keeps a task and a connection until its runtime ends. So stores share
+//! one client per cluster and identity, on a dedicated runtime that lives as long as the process. That runtime also
+//! isolates callers from the library's panics and blocking calls, such as Kerberos requests to a KDC.
 
 use super::failure;
 use super::rounds::Rounds;
@@ -21,26 +20,25 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle};
 
-/// Clusters and identities kept; the one unused for longest goes first.
+/// Maximum number of pooled clients. The least recently used one is evicted first.
 const MOST_CLUSTERS: usize = 64;
-/// Threads for the bytes of all clusters; some may wait for a KDC.
+/// Worker threads of the HDFS runtime, shared by all clusters. Some may block on a KDC.
 const THREADS: usize = 4;
-/// How long a NameNode may take to answer.
+/// Timeout for an ordinary NameNode call.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// For calls that make a NameNode work through many files.
+/// Timeout for NameNode calls that process many files.
 pub(super) const WORK_WITHIN: Duration = Duration::from_secs(60);
-/// How long to go on trying while one of several NameNodes takes over.
+/// How long to retry when there are several NameNodes, to cover a fail-over.
 const TAKE_OVER: Duration = Duration::from_secs(12);
-/// How long to go on trying when there is only one.
+/// How long to retry when there is only one NameNode.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// How long a NameNode with the usual settings may go on giving blocks to a DataNode that is dead.
+/// How long a NameNode with default settings may keep assigning blocks to a dead DataNode.
 const UNNOTICED: Duration = Duration::from_secs(16 * 60);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// Where hdfs-native must not find files: ours are read already.
+/// A dummy configuration folder for hdfs-native, because we have already read the site files.
 const NO_FOLDER: &str = "/dev/null";
 
-/// The runtime of all clients.
 pub(super) fn io() -> Result<Handle> {
     static IO: OnceLock<Result<Runtime>> = OnceLock::new();
     let made = IO.get_or_init(|| {
@@ -51,11 +49,11 @@ pub(super) fn io() -> Result<Handle> {
     made.as_ref().map(|runtime| runtime.handle().clone()).map_err(Error::clone)
 }
 
-/// A task that ends with whoever waits for it.
+/// A task handle that aborts the task when dropped.
 pub(super) struct Tied<T>(JoinHandle<T>);
 
 impl<T> Tied<T> {
-    /// Wait for its end.
+    /// Waits for the task to finish.
     pub(super) async fn ended(&mut self) -> Result<T> {
         (&mut self.0).await.map_err(|error| broke(&error))
     }
@@ -67,12 +65,11 @@ impl<T> Drop for Tied<T> {
     }
 }
 
-/// Begin `work` on the runtime of the clients. Who waits for it here hears what its tries met.
+/// Spawns `work` on the HDFS runtime. Errors from its retries are still reported to the waiting caller.
 pub(super) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<Tied<T>> {
     Ok(Tied(io()?.spawn(retry::carried(work))))
 }
 
-/// Run `work` on the runtime of the clients.
 pub(super) async fn on_io<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T> {
     spawn(work)?.ended().await
 }
@@ -84,11 +81,11 @@ fn broke(error: &JoinError) -> Error {
     }
 }
 
-/// A cluster as one identity.
+/// The client for one HDFS cluster and identity.
 #[derive(Debug)]
 pub(super) struct Cluster {
     pub(super) settings: ClusterSettings,
-    // Open as long as the cluster, because its path leads to it.
+    // Kept open because `keytab_path` refers to this file descriptor.
     _keytab: Option<File>,
     keytab_path: Option<String>,
     current: Mutex<Current>,
@@ -107,7 +104,7 @@ struct Current {
 
 type Pool = Mutex<BTreeMap<ClusterSettings, (Arc<Cluster>, Instant)>>;
 
-/// The cluster of these settings, connected on first use.
+/// Returns the pooled client for these settings, creating it on first use.
 pub(super) fn cluster(settings: &ClusterSettings) -> Result<Arc<Cluster>> {
     static POOL: OnceLock<Pool> = OnceLock::new();
     let mut pool = locked(POOL.get_or_init(Mutex::default));
@@ -148,27 +145,25 @@ impl Cluster {
         })
     }
 
-    /// When its locations were last looked through.
+    /// The temporary file sweep schedule for this cluster's locations.
     pub(super) fn rounds(&self) -> MutexGuard<'_, Rounds> {
         locked(&self.rounds)
     }
 
-    /// A write failed at a DataNode.
     pub(super) fn note_failed_datanode(&self) {
         *locked(&self.failed) = Some(Instant::now());
     }
 
-    /// Whether new blocks may be given to a DataNode that is dead.
+    /// Whether the NameNode may still be assigning new blocks to a dead DataNode.
     pub(super) fn may_have_dead_datanode(&self) -> bool {
         locked(&self.failed).is_some_and(|at| at.elapsed() < UNNOTICED)
     }
 
-    /// A DataNode delivered the byte at this offset of a file.
     pub(super) fn note_read(&self, path: &str, offset: u64) {
         *locked(&self.last_read) = Some((path.to_owned(), offset));
     }
 
-    /// See [`Cluster::note_read`].
+    /// The path and offset of the last successful read.
     pub(super) fn last_read(&self) -> Option<(String, u64)> {
         locked(&self.last_read).clone()
     }
@@ -177,8 +172,8 @@ impl Cluster {
         locked(&self.current).client.clone()
     }
 
-    /// Ask the NameNodes for something until they answer: lost connections, roles that change and silence are tried
-    /// again, for a while. `ask` must do no harm when it is done twice.
+    /// Makes a NameNode call, retrying lost connections, fail-overs and timeouts for a limited time. `ask` must be
+    /// idempotent.
     pub(super) async fn ask<T, F>(&self, doing: &str, within: Duration, ask: impl Fn(Client) -> F) -> Result<T>
     where
         T: Send + 'static,
@@ -199,7 +194,7 @@ impl Cluster {
         }
     }
 
-    /// [`Cluster::ask`] with a single try.
+    /// Like [`Cluster::call`], without retries.
     pub(super) async fn ask_once<T, F>(&self, doing: &str, within: Duration, ask: impl Fn(Client) -> F) -> Result<T>
     where
         T: Send + 'static,
@@ -218,7 +213,7 @@ impl Cluster {
         }
     }
 
-    /// Connect anew after silence, beginning with the next NameNode: hdfs-native itself would stay with the silent one.
+    /// Reconnects after a timeout, starting with the next NameNode. hdfs-native would keep using the unresponsive one.
     fn renew(&self, number: u64) {
         let mut current = locked(&self.current);
         if current.number != number {
@@ -231,7 +226,7 @@ impl Cluster {
     }
 }
 
-/// A client that tries the NameNodes from the `first` on.
+/// Creates a client that tries the NameNodes starting at index `first`.
 fn connect(settings: &ClusterSettings, keytab: Option<&str>, first: usize) -> Result<Client> {
     let mut properties = settings.properties.clone();
     if let Some(name) = &settings.nameservice {
@@ -262,13 +257,13 @@ fn connect(settings: &ClusterSettings, keytab: Option<&str>, first: usize) -> Re
     builder.build().map_err(|error| failure::failed("connect to HDFS", settings, error))
 }
 
-/// `_HOST` in a principal stands for this machine.
+/// Replaces `_HOST` in a principal with this machine's host name.
 fn expanded(principal: &str) -> String {
     let host = rustix::system::uname().nodename().to_string_lossy().to_ascii_lowercase();
     principal.replace("_HOST", &host)
 }
 
-/// A keytab that came as text, in memory: it touches no disk and ends with this process.
+/// Puts an inline keytab into an in-memory file, which never touches a disk and disappears with the process.
 fn keytab(kerberos: &Kerberos) -> Result<Option<File>> {
     if let Some(path) = &kerberos.keytab {
         let opened = File::open(path).map(drop);

@@ -1,14 +1,13 @@
-//! One object is written: a temporary file beside its target, closed, then renamed.
+//! Writes one object: creates a temporary file beside the target, closes it, then renames it.
 //!
-//! What a crash leaves: the old object or the new one, and perhaps `.coffer-tmp-<random>` in the folder, which no listing
-//! shows, which HDFS closes by itself when its lease has expired, and which `sweep` removes a week later. A put that fails or
-//! is given up removes it.
+//! A crash leaves the old object or the new one, and possibly a `.coffer-tmp-<random>` file. Listings hide that file,
+//! HDFS closes it when its lease expires, and `sweep` removes it a week later. A failed or cancelled put removes it.
 //!
-//! A DataNode that dies under a write is left out by hdfs-native when another has the block; when none is left, or when
-//! a new block was to begin on a DataNode that is dead (hdfs-native does not ask for another), the whole file is written
-//! again as long as its bytes are at hand, the later tries with one replica at first, which a dead DataNode cannot spoil
-//! for the others; the NameNode makes the other replicas. Beyond that the error is transient, and the caller tries again.
-//! So that it gets through then, files have one block for as long as the NameNode may not have noticed the death.
+//! hdfs-native drops a DataNode that dies during a write if another one has the block. It fails if none is left, or if
+//! a new block is assigned to a dead DataNode. The whole file is then rewritten, provided its bytes are still buffered.
+//! Later attempts write a single replica, so that one dead DataNode cannot break a pipeline of several, and the
+//! NameNode adds the other replicas. Otherwise the error is transient and the caller retries. To help that retry
+//! succeed, files are written as a single block until the NameNode must have noticed the dead DataNode.
 
 use super::failure;
 use super::pool::{ANSWER_WITHIN, Cluster, io};
@@ -28,35 +27,34 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// Tries of one file while its bytes are at hand.
+/// Retry policy for rewriting a file whose bytes are still buffered.
 const TRIES: Policy = Policy { attempts: 5, first_ms: 200, max_ms: 1_600 };
-/// Who waits with a limit for a put that takes longer hears which DataNode does not answer: hdfs-native gives a silent one
-/// up later than such limits end.
+/// After this delay, a put reports unresponsive DataNodes to a caller that has a deadline. hdfs-native's own timeout
+/// would fire after such deadlines.
 const SLOW: Duration = Duration::from_secs(4);
-/// Tries, of those, with all replicas from the beginning.
+/// Number of initial attempts that write with full replication.
 const WHOLE_TRIES: u32 = 2;
-/// How long DataNodes may take to acknowledge anything. hdfs-native gives a silent one up after sixty seconds.
+/// Timeout for an acknowledgement from the DataNodes. hdfs-native drops an unresponsive DataNode after 60 s.
 const STALL: Duration = Duration::from_secs(90);
-/// How long a close may take: the rest of the packets, and a DataNode given up on the way.
+/// Timeout for a close, long enough to send the remaining packets and drop one unresponsive DataNode.
 const CLOSE_WITHIN: Duration = Duration::from_secs(180);
-/// How often the temporary file is asked for while it is being closed; doubles.
+/// Initial interval for polling the temporary file's length during a close. Doubles after each poll.
 const FIRST_LOOK: Duration = Duration::from_millis(4);
 const LONGEST_LOOK: Duration = Duration::from_millis(250);
-/// Largest file whose close is hurried: asking is dear when there are many blocks, bytes.
+/// Largest file that is polled during a close. Polling is expensive for files with many blocks.
 const HURRIED_BYTES: u64 = 2 << 30;
-/// Largest block that is chosen to hold a whole file, bytes.
+/// Largest block size used to fit a whole file in one block.
 const LARGEST_BLOCK_BYTES: u64 = 4 << 30;
-/// Times a rename is tried whose answer got lost.
+/// Retry policy for a rename whose response was lost.
 const RENAMES: Policy = Policy { attempts: 6, first_ms: 200, max_ms: 3_000 };
 
-/// A put.
 pub(super) struct Put {
     pub(super) place: Arc<Place>,
     pub(super) target: String,
     pub(super) options: PutOptions,
 }
 
-/// A temporary file, removed unless it became the object.
+/// A temporary file, removed on drop unless it was renamed to the target.
 struct Temporary {
     place: Arc<Place>,
     path: String,
@@ -81,15 +79,15 @@ impl Temporary {
 
 async fn remove(place: &Place, path: &str) {
     match place.remove_file(path).await {
-        // Folders above the location that were not there before the first put go too.
+        // Also remove the empty folders above the location that the first put created.
         Ok(()) => place.prune(path, place.made.get().and_then(Option::as_deref)).await,
-        // It may lie below a file, which is an object and no folder to be removed.
+        // Do not prune here: a parent of the path may be a file, which is an object and must not be removed.
         Err(error) => tracing::warn!(path, %error, "temporary file stays behind"),
     }
 }
 
 impl Put {
-    /// Write `body`; the number of its bytes.
+    /// Writes `body` and returns its size.
     pub(super) async fn run(self, mut body: Replay) -> Result<u64> {
         let mut tries = 1;
         loop {
@@ -115,7 +113,7 @@ impl Put {
         let mut temporary = Temporary { place: Arc::clone(&self.place), path: temporary, there: true };
         match self.write(&temporary.path, body, tries).await {
             Ok(bytes) => {
-                // From here on the file has its name or not; a failure must not remove it under its new name.
+                // Once the rename has succeeded, cleanup must not remove the file.
                 let outcome = self.publish(&temporary.path).await;
                 temporary.there = outcome.is_err();
                 outcome.map(|()| bytes)
@@ -147,7 +145,7 @@ impl Put {
             }
         });
         let writer = created.await.map_err(|error| match error.kind() {
-            // A part of the path is a file.
+            // A parent component of the path is a file.
             ErrorKind::NotFound => Error::invalid(error.message()),
             _ => error,
         })?;
@@ -177,8 +175,8 @@ impl Put {
         Ok(bytes)
     }
 
-    /// The size of blocks; none for the cluster's. A dead DataNode can be got around only while the bytes are at hand, so that
-    /// beside one no block but the first should have to begin.
+    /// The block size, or `None` for the cluster's default. While a DataNode may be dead, the file is fitted into one
+    /// block, because only the first block can be retried from the buffered bytes.
     fn block_bytes(&self) -> Option<u64> {
         let usual = self.place.block_bytes.unwrap_or(diagnose::USUAL_BLOCK);
         let whole =
@@ -186,7 +184,7 @@ impl Put {
         whole.map(|bytes| bytes.min(LARGEST_BLOCK_BYTES).next_multiple_of(1 << 20)).max(self.place.block_bytes)
     }
 
-    /// Let the file have one replica while it is written; how many it is to have.
+    /// Lowers the file's replication to 1 for the write. Returns the factor to restore afterwards.
     async fn alone(&self, temporary: &str, doing: &str) -> Result<Option<u32>> {
         let copies =
             self.place.file(temporary).await?.and_then(|status| status.replication).filter(|copies| *copies > 1);
@@ -204,7 +202,8 @@ impl Put {
         asked.await.map(drop)
     }
 
-    /// Give the file its name. An answer that got lost is made up for by looking: nobody else knows the temporary name.
+    /// Renames the temporary file to the target. After a lost response, checks whether the temporary file still exists;
+    /// no other writer knows its name.
     async fn publish(&self, temporary: &str) -> Result<()> {
         let doing = format!("put {}", self.place.shown(&self.target));
         let mut tries = 1;
@@ -233,7 +232,7 @@ impl Put {
     }
 }
 
-/// Say which DataNode a put waits for, once, if somebody waits for the put with a limit.
+/// Reports once which DataNode a slow put is waiting for, if the caller has a deadline. Never returns.
 async fn blame(cluster: &Cluster, temporary: &str, doing: &str) -> Infallible {
     if retry::is_awaited() {
         tokio::time::sleep(SLOW).await;
@@ -244,12 +243,11 @@ async fn blame(cluster: &Cluster, temporary: &str, doing: &str) -> Infallible {
     std::future::pending().await
 }
 
-/// The answer to `create_new`.
 pub(super) fn exists(place: &Place, target: &str) -> Error {
     Error::already_exists(format!("object {} exists already", place.shown(target)))
 }
 
-/// A write that ended early; `datanodes` when one of them is to blame.
+/// A failed write. `datanodes` is true if a DataNode caused the failure.
 struct Stopped {
     error: Error,
     datanodes: bool,
@@ -261,7 +259,6 @@ impl From<Error> for Stopped {
     }
 }
 
-/// A file being written.
 struct Writing<'a> {
     cluster: &'a Arc<Cluster>,
     doing: &'a str,
@@ -315,9 +312,9 @@ impl Writing<'_> {
         }
     }
 
-    /// A close whose last block no DataNode has reported yet sleeps half a second in hdfs-native before it asks again,
-    /// which would be most of the time of a small file. So the NameNode is asked meanwhile: as soon as it knows all
-    /// bytes, the last block was taken and reported, and a second close finds the file complete.
+    /// Closes the file without the 0.5 s sleep that hdfs-native adds when the last block has not been reported yet,
+    /// which would dominate small files. Polls the NameNode during the close; once it knows all bytes, a second close
+    /// finds the file complete.
     async fn close_early(&mut self, temporary: &str) -> Result<(), Stopped> {
         let (cluster, window, bytes) = (self.cluster, &self.window, self.bytes);
         let known = async {
@@ -328,7 +325,7 @@ impl Writing<'_> {
                 look = (look * 2).min(LONGEST_LOOK);
             }
         };
-        // Both are polled all the time: a close that is left alone may hold a lock that the question waits for.
+        // Keep polling both futures: a suspended close may hold a lock that the length query needs.
         let outcome = tokio::select! {
             outcome = self.writer.close() => Some(outcome),
             () = known => None,
@@ -341,7 +338,7 @@ impl Writing<'_> {
                 Err(error) => error,
             },
         };
-        // The answer may have got lost; what counts is what the NameNode knows.
+        // The response may have been lost, so check the file's length at the NameNode.
         let stopped = self.stopped(error);
         for next in 2..=TRIES.attempts {
             if self.bytes > 0 && known_bytes(self.cluster, temporary).await == Some(self.bytes) {
@@ -356,7 +353,7 @@ impl Writing<'_> {
     }
 }
 
-/// The bytes of a file in blocks that the NameNode counts as complete.
+/// The file's length, counting only blocks that the NameNode considers complete.
 async fn known_bytes(cluster: &Cluster, path: &str) -> Option<u64> {
     let asked = cluster.ask_once("look at a file being closed", ANSWER_WITHIN, |client| {
         let path = path.to_owned();

@@ -1,4 +1,4 @@
-//! A body that can be begun again as long as little of it was taken.
+//! An upload body that can be rewound for a retry while the bytes read so far fit in a small buffer.
 
 use crate::budget::Permit;
 use crate::{Budget, ByteStream};
@@ -6,18 +6,18 @@ use bytes::Bytes;
 use coffer_stdx::{Error, Result};
 use futures::TryStreamExt;
 
-/// Bytes kept for another try when there is memory for them, and when there is not.
+/// Size of the retry buffer. `MIN_BUFFER_BYTES` is used instead when the memory budget is exhausted.
 const KEPT_BYTES: usize = 4 << 20;
 const FEW_KEPT_BYTES: usize = 512 << 10;
 
-/// A body with its beginning.
+/// An upload body that buffers its prefix for a retry.
 pub(super) struct Replay {
     body: ByteStream,
     kept: Vec<Bytes>,
     most: usize,
     _memory: Option<Permit>,
     kept_bytes: usize,
-    // None: more was taken than is kept.
+    // Index of the next buffered chunk; `None` once the buffer has overflowed.
     next: Option<usize>,
     failed: Option<Error>,
 }
@@ -29,7 +29,6 @@ impl Replay {
         Replay { body, kept: Vec::new(), most, _memory: memory, kept_bytes: 0, next: Some(0), failed: None }
     }
 
-    /// The next chunk; none at the end.
     pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
@@ -61,12 +60,12 @@ impl Replay {
         Ok(Some(chunk))
     }
 
-    /// Why the body itself ended early, if it did.
+    /// The error that the underlying body returned, if any.
     pub(super) fn failed(&self) -> Option<&Error> {
         self.failed.as_ref()
     }
 
-    /// Begin again; false when that is not possible any more.
+    /// Rewinds to the start. Returns false if the buffer overflowed or the body failed.
     pub(super) fn rewind(&mut self) -> bool {
         self.next = self.next.map(|_| 0);
         self.next.is_some() && self.failed.is_none()

@@ -10,26 +10,24 @@ use tokio::net::TcpStream;
 /// Version 28 of the data transfer protocol, and the operation READ_BLOCK.
 const READ_BLOCK: [u8; 3] = [0, 28, 81];
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Largest response or packet.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 const STATUS_SUCCESS: i32 = 0;
 const CHECKSUM_CRC32: i32 = 1;
 const CHECKSUM_CRC32C: i32 = 2;
-/// What a DataNode says when it lacks the block's file or its checksum file.
+/// DataNode error texts for a missing block file or checksum file.
 const NOT_FOUND: [&str; 5] =
     ["ReplicaNotFoundException", "is not valid", "Meta-data not found", "No such file", "does not exist"];
-/// What it says when those files are cut short or garbled.
+/// DataNode error texts for a truncated or corrupt block file or checksum file.
 const GARBLED: [&str; 4] =
     ["CorruptMetaHeaderException", "InvalidChecksumSizeException", "don't match block", "EOFException"];
 
-/// The state of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Replica {
-    /// It is intact, or its DataNode does not tell.
+    /// The replica is intact, or its DataNode gave no evidence of damage.
     NotDamaged,
-    /// It fails its checksums or is cut short.
+    /// The replica fails its checksums or is truncated.
     Corrupt,
-    /// Its DataNode does not have it.
+    /// The DataNode does not have the replica.
     Missing,
 }
 
@@ -39,13 +37,13 @@ enum Outcome {
     Closed(u64),
 }
 
-/// Reads the part of `range`, in offsets of the file, that lies in `block`.
+/// Checks a replica by reading the part of `range` (file offsets) that lies in `block`.
 pub(super) async fn check(address: &str, block: &LocatedBlock, range: Range<u64>) -> Replica {
     let range = range.start - block.offset..range.end.min(block.range().end) - block.offset;
     let attempt = || async { tokio::time::timeout(READ_TIMEOUT, read(address, block, &range)).await.ok()?.ok() };
     match attempt().await {
         Some(Outcome::Known(replica)) => replica,
-        // A DataNode does that at the end of a truncated file. One that dies does not do it twice.
+        // A DataNode closes the connection at the end of a truncated file. A crash would not recur at one offset.
         Some(Outcome::Closed(first)) if matches!(attempt().await, Some(Outcome::Closed(at)) if at == first) => {
             Replica::Corrupt
         }
@@ -84,7 +82,7 @@ async fn read(address: &str, block: &LocatedBlock, range: &Range<u64>) -> io::Re
 
 /// The number of data bytes in the next packet; `None` if they fail their checksums.
 async fn read_packet(connection: &mut BufReader<TcpStream>, checksum: &Checksum) -> io::Result<Option<usize>> {
-    // The first length counts its own four bytes.
+    // The payload length includes its own four bytes.
     let payload_bytes = (connection.read_u32().await? as usize).saturating_sub(4);
     let header_bytes = usize::from(connection.read_u16().await?);
     let header = PacketHeader::decode(&read_bytes(connection, header_bytes).await?[..])?;
@@ -125,7 +123,7 @@ async fn read_bytes(connection: &mut BufReader<TcpStream>, length: usize) -> io:
 pub(super) struct LocatedBlock {
     #[prost(message, required, tag = "1")]
     pub(super) id: BlockId,
-    /// Where it begins in its file.
+    /// The block's offset in its file.
     #[prost(uint64, tag = "2")]
     pub(super) offset: u64,
     #[prost(message, repeated, tag = "3")]
@@ -139,7 +137,7 @@ pub(super) struct LocatedBlock {
 }
 
 impl LocatedBlock {
-    /// Its offsets in the file.
+    /// The block's byte range in its file.
     pub(super) fn range(&self) -> Range<u64> {
         self.offset..self.offset.saturating_add(self.id.bytes)
     }
@@ -161,7 +159,7 @@ pub(super) struct BlockId {
 pub(super) struct DatanodeInfo {
     #[prost(message, optional, tag = "1")]
     pub(super) id: Option<DatanodeId>,
-    /// Bytes left on its disks.
+    /// Free bytes on the DataNode's disks.
     #[prost(uint64, tag = "4")]
     pub(super) remaining: u64,
 }
@@ -222,7 +220,7 @@ struct Response {
 struct ChecksumInfo {
     #[prost(message, required, tag = "1")]
     checksum: Checksum,
-    /// Where the first packet begins in the block.
+    /// Offset of the first packet in the block.
     #[prost(uint64, tag = "2")]
     offset: u64,
 }

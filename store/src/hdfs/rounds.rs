@@ -1,23 +1,22 @@
-//! When this process last looked through each location for what crashes left, and how far it got: pure.
+//! Schedules the temporary file sweeps of each location and tracks their progress. No I/O.
 //!
-//! A location may have millions of files, so a look ends after a number of them, and the next one goes on where it ended.
+//! A location may have millions of files, so a sweep stops after a fixed number and the next one resumes there.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Between two looks through all of a location.
+/// Interval between complete sweeps of a location.
 const EVERY: Duration = Duration::from_secs(24 * 3600);
-/// Between two looks of which the first did not get to the end.
+/// Delay before an incomplete sweep resumes.
 const GO_ON_AFTER: Duration = Duration::from_secs(600);
 
-/// The looks through all locations of a cluster.
 #[derive(Debug, Default)]
 pub(super) struct Rounds(BTreeMap<String, Round>);
 
 #[derive(Debug)]
 struct Round {
     looked: Instant,
-    /// The folder that comes next; none when it was the end.
+    /// The folder to resume at; `None` if the last sweep finished.
     next: Option<String>,
 }
 
@@ -29,20 +28,20 @@ impl Round {
 }
 
 impl Rounds {
-    /// The folder to begin with in a location, if it is time to. It then counts as looked through, unless
-    /// [`Rounds::stopped`] is told.
+    /// Returns the folder to start at if a sweep of `location` is due. The sweep counts as complete unless
+    /// [`SweepSchedule::resume_at`] is called.
     pub(super) fn due(&mut self, location: &str, now: Instant) -> Option<String> {
         if self.0.get(location).is_some_and(|round| !round.is_due(now)) {
             return None;
         }
         let next = self.0.remove(location).and_then(|round| round.next);
-        // What is due and has no next folder says nothing that a new entry would not.
+        // Drop entries that are due and have no resume point; they are equivalent to absent ones.
         self.0.retain(|_, round| round.next.is_some() || !round.is_due(now));
         self.0.insert(location.to_owned(), Round { looked: now, next: None });
         Some(next.unwrap_or_else(|| location.to_owned()))
     }
 
-    /// The look that has just ended got as far as this folder.
+    /// Records that the last sweep stopped early and must resume at the folder `next`.
     pub(super) fn stopped(&mut self, location: &str, next: String) {
         if let Some(round) = self.0.get_mut(location) {
             round.next = Some(next);

@@ -1,8 +1,8 @@
-//! The properties of an HDFS location, read and checked: pure.
+//! Parses and validates the properties of an HDFS location. No I/O.
 //!
-//! What a property of the repository says goes before what the configuration folder says. Names of Hadoop's own
-//! (`dfs.`, `hadoop.`, `fs.`, `ipc.`) are all accepted, because an operator copies them from a cluster's files;
-//! `HDFS.md` lists those that have an effect.
+//! Repository properties override those of the configuration folder. All Hadoop property names (`dfs.`, `hadoop.`,
+//! `fs.`, `ipc.`) are accepted, because operators copy them from a cluster's files; `HDFS.md` lists those that have an
+//! effect.
 
 use super::umask::Umask;
 use coffer_stdx::secret::Secret;
@@ -10,35 +10,33 @@ use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The port of a NameNode that is named without one.
 const DEFAULT_PORT: u16 = 8020;
-/// Largest replication factor HDFS takes by default.
+/// HDFS's default maximum replication factor.
 const MOST_REPLICAS: u32 = 512;
-/// Names that begin so are Hadoop's.
+/// Prefixes of Hadoop property names.
 const HADOOP: [&str; 4] = ["dfs.", "hadoop.", "fs.", "ipc."];
 /// Deprecated names that Hadoop still reads, and their replacements.
 const DEPRECATED: [(&str, &str); 3] =
     [("fs.default.name", "fs.defaultFS"), ("dfs.block.size", "dfs.blocksize"), ("dfs.umaskmode", Umask::PROPERTY)];
-/// What hdfs-native waits for a DataNode that sends nothing, milliseconds, unless told otherwise.
+/// Default DataNode socket timeout for hdfs-native, in milliseconds.
 const DATANODE_SILENCE_MS: &str = "20000";
-/// Rounds through the NameNodes of a nameservice within one call; what takes longer is tried again by us.
+/// Number of times per call that hdfs-native tries each NameNode. Further retries happen in `pool`.
 const ROUNDS: usize = 2;
 
-/// A location, ready to be connected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Settings {
-    /// How to reach the cluster; two locations with the same one share a connection.
+    /// Connection settings. Locations with equal settings share a client.
     pub(super) cluster: ClusterSettings,
     /// The folder in HDFS, `/a/b`; empty for the root.
     pub(super) folder: String,
-    /// Replicas of a file; what the cluster says when not set.
+    /// The replication factor; `None` for the cluster's default.
     pub(super) replication: Option<u32>,
-    /// Size of a block; what the cluster says when not set.
+    /// The block size; `None` for the cluster's default.
     pub(super) block_bytes: Option<u64>,
     pub(super) umask: Umask,
 }
 
-/// A cluster and who we are there.
+/// A cluster's addresses and properties, and the identity used to access it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClusterSettings {
     /// `hdfs://nameservice` or `hdfs://host:port`.
@@ -47,13 +45,13 @@ pub(super) struct ClusterSettings {
     pub(super) namenodes: Vec<Namenode>,
     /// The nameservice, when the location names one.
     pub(super) nameservice: Option<String>,
-    /// Hadoop properties, merged.
+    /// The repository's Hadoop properties merged with those of the configuration folder.
     pub(super) properties: BTreeMap<String, String>,
-    /// With simple authentication: who to be; the user of this process when not set.
+    /// The user for simple authentication; defaults to the user of this process.
     pub(super) user: Option<String>,
-    /// With Kerberos: how to log in.
+    /// Login settings, if Kerberos is used.
     pub(super) kerberos: Option<Kerberos>,
-    /// Part of the identity only: HDFS does not check it.
+    /// Only distinguishes pooled clients; HDFS does not check the password.
     password: Option<Hidden>,
 }
 
@@ -64,26 +62,25 @@ impl fmt::Debug for ClusterSettings {
     }
 }
 
-/// A NameNode: its id in the nameservice and its address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Namenode {
-    /// Its id; empty outside of a nameservice.
+    /// The NameNode's id; empty without a nameservice.
     pub(super) id: String,
     /// `host:port`.
     pub(super) address: String,
 }
 
-/// How to log in with Kerberos. Without keytab and cache the tickets of this process's user count.
+/// Kerberos login settings. Without a keytab or cache, the tickets of this process's user are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Kerberos {
     pub(super) principal: Option<String>,
     pub(super) keytab: Option<String>,
-    /// Base64.
+    /// The keytab, base64-encoded.
     pub(super) keytab_content: Option<Hidden>,
     pub(super) cache: Option<String>,
 }
 
-/// What is never printed.
+/// A secret that is never printed but can be ordered, for use in the pool key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hidden(pub(super) Secret);
 
@@ -100,7 +97,7 @@ impl Ord for Hidden {
 }
 
 impl Settings {
-    /// Read `location` with its `properties`, below which lie those of the configuration folder, `site`.
+    /// Parses `location`. Its `properties` override `site`, the properties from the configuration folder.
     pub(super) fn parse<'a>(
         location: &str,
         properties: impl IntoIterator<Item = (&'a String, &'a String)>,
@@ -132,12 +129,12 @@ impl Settings {
 }
 
 impl ClusterSettings {
-    /// Whether DataNodes are reached by the names they announce.
+    /// Whether DataNodes are contacted by their advertised host names instead of IP addresses.
     pub(super) fn by_hostname(&self) -> bool {
         self.properties.get("dfs.client.use.datanode.hostname").is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// What to call the cluster in a message.
+    /// The cluster's name for messages.
     pub(super) fn name(&self) -> String {
         let addresses: Vec<&str> = self.namenodes.iter().map(|node| node.address.as_str()).collect();
         match &self.nameservice {
@@ -147,7 +144,7 @@ impl ClusterSettings {
     }
 }
 
-/// The properties of the repository, sorted out.
+/// The repository's properties, split into Hadoop properties and credentials.
 #[derive(Debug, Default)]
 struct Given {
     hadoop: BTreeMap<String, String>,
@@ -158,7 +155,7 @@ struct Given {
     keytab_content: Option<String>,
 }
 
-/// Whether two names mean one property.
+/// Whether two names are aliases of the same property.
 pub fn same_property(one: &str, other: &str) -> bool {
     usual_name(one) == usual_name(other)
 }
@@ -381,7 +378,7 @@ fn listed(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// A number of bytes or copies; Hadoop's suffixes k, m and g are understood.
+/// Parses a numeric property. Accepts Hadoop's suffixes k, m and g.
 fn number(properties: &BTreeMap<String, String>, key: &str) -> Result<Option<u64>> {
     let Some(text) = properties.get(key) else { return Ok(None) };
     let lower = text.trim().to_ascii_lowercase();
@@ -395,11 +392,11 @@ fn number(properties: &BTreeMap<String, String>, key: &str) -> Result<Option<u64
     number.map(Some).ok_or_else(|| Error::invalid(format!("property '{key}' = '{text}' must be a number")))
 }
 
-/// What hdfs-native must find in the properties, in the form it needs.
+/// Adds the properties that hdfs-native requires, in the form it expects.
 fn complete(properties: &mut BTreeMap<String, String>, nameservice: Option<&str>, nodes: &[Namenode], secure: bool) {
     let authentication = if secure { "kerberos" } else { "simple" };
     properties.insert("hadoop.security.authentication".to_owned(), authentication.to_owned());
-    // An observer NameNode may not show yet what another Coffer process has just written, so only the active one is read.
+    // Read only from the active NameNode: an observer may not yet show another Coffer process's latest write.
     properties.retain(|name, _| !name.starts_with("dfs.client.failover.proxy.provider"));
     if let Some(name) = nameservice {
         let ids: Vec<&str> = nodes.iter().map(|node| node.id.as_str()).collect();
@@ -408,14 +405,14 @@ fn complete(properties: &mut BTreeMap<String, String>, nameservice: Option<&str>
             properties.insert(format!("dfs.namenode.rpc-address.{name}.{}", node.id), node.address.clone());
         }
     }
-    // The tries within hdfs-native are short, because a silent NameNode makes it wait without an end.
+    // Keep hdfs-native's own retries few, because it waits forever for an unresponsive NameNode.
     let attempts = (nodes.len() * ROUNDS).saturating_sub(1).to_string();
     for (key, value) in [
         ("dfs.client.failover.max.attempts", attempts.as_str()),
         ("dfs.client.failover.sleep.base.millis", "200"),
         ("dfs.client.failover.sleep.max.millis", "1000"),
         ("dfs.client.socket-timeout", DATANODE_SILENCE_MS),
-        // Else a DataNode that dies ends the file wherever no other is left to take its place: with three, for instance.
+        // Otherwise a dying DataNode fails the write when no replacement exists, e.g. in a three-node cluster.
         ("dfs.client.block.write.replace-datanode-on-failure.best-effort", "true"),
     ] {
         properties.entry(key.to_owned()).or_insert_with(|| value.to_owned());

@@ -1,7 +1,7 @@
-//! `core-site.xml` and `hdfs-site.xml` of a configuration folder, as one map of properties.
+//! Reads `core-site.xml` and `hdfs-site.xml` from a configuration folder into one property map.
 //!
-//! Read anew whenever a store is opened, so that an edited file counts without a restart. `${name}` in a value is
-//! replaced by the property of that name, as Hadoop does it; XInclude is not followed.
+//! The files are re-read whenever a store is opened, so edits apply without a restart. As in Hadoop, `${name}` in a
+//! value expands to that property. XInclude is not supported.
 
 use coffer_stdx::{Error, Result};
 use encoding_rs::{Encoding, UTF_8};
@@ -10,19 +10,18 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
 
-/// The files, the later one wins.
+/// The files to read. The later one overrides the earlier.
 const FILES: [&str; 2] = ["core-site.xml", "hdfs-site.xml"];
-/// Largest file, bytes.
 const FILE_BYTES: u64 = 4 << 20;
-/// Replacements within one value; more means that properties name each other in a circle.
+/// Maximum `${name}` substitutions per value, which stops circular references.
 const REPLACEMENTS: usize = 20;
-/// A value is replaced in no further once it is longer, bytes.
+/// Expansion stops once a value exceeds this size.
 const VALUE_BYTES: usize = 64 << 10;
 
-/// What tells whether a file was changed: when, and how long it is. None: it is not there, or cannot be looked at.
+/// Modification time and size of each file, to detect changes. `None` if a file is missing or inaccessible.
 pub type Stamp = [Option<(SystemTime, u64)>; FILES.len()];
 
-/// The stamp of the files in `folder`: while it stays the same, so do the properties.
+/// Returns the stamp of the files in `folder`. An unchanged stamp means unchanged properties.
 pub fn stamp(folder: &Path) -> Stamp {
     FILES.map(|name| {
         let meta = std::fs::metadata(folder.join(name)).ok()?;
@@ -30,7 +29,7 @@ pub fn stamp(folder: &Path) -> Stamp {
     })
 }
 
-/// The properties of the files in `folder`; a file that is not there has none.
+/// Reads the properties of the files in `folder`. Missing files are skipped.
 pub(super) fn read(folder: &Path) -> Result<BTreeMap<String, String>> {
     let mut properties = BTreeMap::new();
     for name in FILES {
@@ -91,7 +90,7 @@ fn field(property: Node<'_, '_>, name: &str) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
-/// Every `${name}` replaced, where there is such a property.
+/// Expands every `${name}` that refers to an existing property.
 fn expanded(properties: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let expand = |value: &str| {
         let mut value = value.to_owned();
@@ -106,7 +105,7 @@ fn expanded(properties: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     properties.iter().map(|(name, value)| (name.clone(), expand(value))).collect()
 }
 
-/// The first `${name}` that names a property.
+/// The first `${name}` that refers to a property, as (full placeholder, name).
 fn variable(value: &str, properties: &BTreeMap<String, String>) -> Option<(String, String)> {
     value.match_indices("${").find_map(|(at, _)| {
         let name = &value[at + 2..at + value[at..].find('}')?];

@@ -1,5 +1,4 @@
-//! Names of properties that are almost one that has an effect. Hadoop's own are all accepted, so that a misspelt one would
-//! do nothing and say nothing.
+//! Detects misspelt property names. All Hadoop names are accepted, so a typo would otherwise be silently ignored.
 
 /// Names that have an effect, as `HDFS.md` lists them.
 const WHOLE: [&str; 14] = [
@@ -18,17 +17,17 @@ const WHOLE: [&str; 14] = [
     "hadoop.security.kerberos.ticket.cache.path",
     "hadoop.username",
 ];
-/// Beginnings of such names; what follows is a nameservice, a NameNode or one of several settings.
+/// Prefixes of effective property names, followed by a nameservice, a NameNode id or a sub-setting.
 const BEGINNINGS: [&str; 4] = [
     "dfs.client.block.write.replace-datanode-on-failure",
     "dfs.client.failover.proxy.provider",
     "dfs.ha.namenodes",
     "dfs.namenode.rpc-address",
 ];
-/// Letters that may be wrong, missing or too many.
+/// Maximum edit distance that counts as a typo.
 const LETTERS: usize = 2;
 
-/// The name that was meant by one that has no effect, when it is that close to one that has.
+/// Suggests the supported property name that `name` is probably a misspelling of.
 pub fn meant(name: &str) -> Option<String> {
     if WHOLE.contains(&name) {
         return None;
@@ -44,7 +43,7 @@ pub fn meant(name: &str) -> Option<String> {
     })
 }
 
-/// How many letters must be changed, left out or added to make one text the other.
+/// The Levenshtein distance between two strings.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
@@ -78,7 +77,7 @@ mod tests {
         }
         let right = WHOLE.iter().map(|name| (*name).to_owned());
         let right = right.chain(BEGINNINGS.iter().map(|beginning| format!("{beginning}.ns")));
-        // Names of Hadoop's that have no effect, and others.
+        // Hadoop names that have no effect here, and unrelated names.
         let others = [
             "dfs.replication.max",
             "dfs.nameservice.id",

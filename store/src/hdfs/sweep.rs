@@ -1,8 +1,8 @@
-//! Temporary files of puts that a crash ended: no listing of objects shows them, and they take room.
+//! Removes temporary files left by crashed puts. They are hidden from listings but use space.
 //!
-//! The first put into a location that ends well, and then one a day, looks through the location for those that began long
-//! before and removes them, a bounded number of files at a time (`rounds`). What may not be removed, or looked at, is passed
-//! over and told; whatever goes wrong there is no matter of the put.
+//! The first successful put into a location starts a sweep, and then one put a day does. A sweep removes old temporary
+//! files, examining a bounded number of entries at a time (see `rounds`). Entries that cannot be listed or removed are
+//! skipped and logged. Sweep errors never affect the put.
 
 use super::walk::Walk;
 use super::{Place, names, pool};
@@ -12,26 +12,25 @@ use coffer_stdx::{Error, Result};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// What began so long ago has no process any more. A file has the time of its beginning until it is closed, and a put of the
-/// largest object there is may take days.
+/// Age at which a temporary file counts as abandoned. An open file keeps its creation time as its modification time,
+/// and the largest puts may take days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Files and folders looked at in one go: a hundred questions to the NameNode.
+/// Entries examined per sweep step, about 100 NameNode calls.
 const ENTRIES_AT_ONCE: u64 = 100_000;
 
-/// What a look through a part of a location came to.
 #[derive(Debug, Default)]
 pub(super) struct Swept {
     pub(super) removed: u64,
-    /// What was passed over, and why the first of it was.
+    /// Number of entries skipped because of errors. `first_error` holds the first error.
     passed: u64,
     why: Option<Error>,
-    /// The folder to go on with.
+    /// The folder to resume at.
     pub(super) next: Option<String>,
 }
 
 impl Swept {
     fn pass(&mut self, error: Error) -> Result<()> {
-        // The others would meet it as well.
+        // A transient error would affect the remaining entries too, so stop.
         if error.kind().is_transient() {
             return Err(error);
         }
@@ -52,7 +51,7 @@ impl Swept {
 }
 
 impl Place {
-    /// Sweep in the background, when it is time again.
+    /// Starts a background sweep if one is due.
     pub(super) fn sweep_at_times(self: &Arc<Self>) {
         let Some(from) = self.cluster.rounds().due(&self.folder, Instant::now()) else { return };
         let Ok(io) = pool::io() else { return };
@@ -74,8 +73,8 @@ impl Place {
         });
     }
 
-    /// Remove temporary files that began more than `older` ago, by the clock of this host, from the folder `from` on. Ends
-    /// with the first folder after so many `entries`.
+    /// Removes temporary files older than `older` by this host's clock, starting at the folder `from`. Stops at the
+    /// first folder after examining `entries` entries.
     pub(super) async fn sweep(self: &Arc<Self>, older: Duration, from: String, entries: u64) -> Result<Swept> {
         let before = now_ms().saturating_sub(older.as_millis() as u64);
         let mut walk = Walk::of_temporary(Arc::clone(self), from, entries);

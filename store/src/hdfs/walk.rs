@@ -1,7 +1,7 @@
-//! Listing a tree of folders page by page: memory holds one page per level.
+//! Lists a folder tree page by page, holding one page per level in memory.
 //!
-//! A folder whose listing breaks off is begun again and read up to the entry that came last, because hdfs-native cannot
-//! go on in the middle. What appears or goes meanwhile may be listed or not.
+//! hdfs-native cannot resume a listing, so a failed folder listing is restarted and skipped up to the last entry seen.
+//! Entries created or deleted during the walk may or may not be listed.
 
 use super::pool::ANSWER_WITHIN;
 use super::{Place, failure};
@@ -14,29 +14,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Times one folder is begun again without an entry in between.
+/// Maximum consecutive restarts of a folder listing without progress.
 const BREAKS: u32 = 4;
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// How far down a walk goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
-    /// Only the folder itself: folders in it are named.
+    /// The folder's direct children, including subfolders.
     One,
-    /// Everything below; folders are not named.
+    /// All objects at any depth, without folders.
     All,
-    /// The temporary files below, which are no objects, instead of those.
+    /// Only temporary files, at any depth.
     Temporary,
 }
 
-/// A walk that has got somewhere.
 pub(super) struct Walk {
     place: Arc<Place>,
     depth: Depth,
     open: Vec<Level>,
-    /// What lies before this path is passed over.
+    /// Entries before this path are skipped.
     from: String,
-    /// Entries until it stops at a folder.
+    /// Entries left to examine before the walk stops at the next folder.
     entries: u64,
     stopped: Option<String>,
 }
@@ -45,13 +43,13 @@ struct Level {
     folder: String,
     entries: Arc<ListStatusIterator>,
     last: Option<String>,
-    // Entries up to `last` are still to be passed over.
+    // Set after a restart, while entries up to `last` are being skipped.
     passing: bool,
     breaks: u32,
 }
 
 impl Walk {
-    /// At the beginning of a folder, a path in HDFS.
+    /// Starts a walk of `folder`, which is an HDFS path.
     pub(super) fn start(place: Arc<Place>, folder: String, depth: Depth) -> Walk {
         let from = String::new();
         let mut walk = Walk { place, depth, open: Vec::new(), from, entries: u64::MAX, stopped: None };
@@ -59,13 +57,14 @@ impl Walk {
         walk
     }
 
-    /// Through the temporary files of the location, from a folder on. It ends at the first folder after so many entries.
+    /// Walks the location's temporary files, starting at the folder `from`. Stops at the first folder after `entries`
+    /// entries.
     pub(super) fn of_temporary(place: Arc<Place>, from: String, entries: u64) -> Walk {
         let folder = place.folder.clone();
         Walk { from, entries, ..Walk::start(place, folder, Depth::Temporary) }
     }
 
-    /// The folder at which it ended early, to go on with.
+    /// The folder to resume at, if the walk stopped early.
     pub(super) fn stopped(self) -> Option<String> {
         self.stopped
     }
@@ -80,8 +79,8 @@ impl Walk {
         self.open.push(Level { folder, entries, last: None, passing: false, breaks: 0 });
     }
 
-    /// What comes next, whatever its name; none at the end.
-    /// After an error it goes on behind the folder that cannot be listed.
+    /// Returns the next entry without validating its name, or `None` at the end. After an error, the walk continues
+    /// after the folder that could not be listed.
     pub(super) async fn next(&mut self) -> Result<Option<Child>> {
         while let Some(level) = self.open.last_mut() {
             let doing = format!("list {}", self.place.shown(&level.folder));
@@ -98,7 +97,7 @@ impl Walk {
                     )));
                 }
                 Ok(None) => drop(self.open.pop()),
-                // The folder went meanwhile, or there is none.
+                // The folder was deleted during the walk, or never existed.
                 Err(error) if error.kind() == ErrorKind::NotFound => drop(self.open.pop()),
                 Err(error) => self.again(error).await?,
                 Ok(Some(entry)) => {
@@ -146,7 +145,7 @@ impl Walk {
         let side = side(&entry.path, &self.from);
         match side {
             Side::Before => return None,
-            // So that every walk gets beyond its beginning.
+            // Ancestors of the start do not count against the limit, so every walk makes progress.
             Side::Towards => {}
             Side::After => self.entries = self.entries.saturating_sub(1),
         }
@@ -167,12 +166,12 @@ impl Walk {
     }
 }
 
-/// Where a path lies, seen from the beginning of a walk.
+/// A path's position relative to the start of a walk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
-    /// It and all below it come before.
+    /// The path and all its descendants sort before the start.
     Before,
-    /// It is the beginning, or a folder around that.
+    /// The path is the start or one of its ancestors.
     Towards,
     After,
 }
@@ -185,17 +184,16 @@ fn side(path: &str, from: &str) -> Side {
     }
 }
 
-/// A path as something to compare: NameNodes list a folder by the bytes of its names, which Java takes for signed.
+/// Sort key that matches the NameNode's listing order, which compares names as signed Java bytes.
 fn listed(path: &str) -> impl Iterator<Item = Option<i8>> {
     path.bytes().map(|byte| (byte != b'/').then_some(byte as i8))
 }
 
-/// A file as an object.
 pub(super) fn info(path: String, status: &FileStatus) -> ObjectInfo {
     ObjectInfo { path, bytes: status.length as u64, modified_ms: status.modification_time }
 }
 
-/// What a look at a path found; nothing is no failure.
+/// Converts the "not found" errors of a status lookup to `None`.
 pub(super) fn found(outcome: Result<FileStatus, HdfsError>) -> Result<Option<FileStatus>, HdfsError> {
     match outcome {
         Ok(status) => Ok(Some(status)),

@@ -1,37 +1,37 @@
-//! How much of a body may be on its way to the DataNodes: hdfs-native holds every packet until it is acknowledged, up to
-//! thirteen MiB a file, and does not say how many it holds. So each piece is handed over with a part of the window
-//! attached to its memory, which comes back when the last reference to that memory goes.
+//! Limits the unacknowledged bytes of an upload.
+//!
+//! hdfs-native keeps every packet until it is acknowledged, up to 13 MiB per file, and does not report how many it
+//! holds. So each piece carries a window permit, which is released when the last reference to its buffer is dropped.
 
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes of one file that are not acknowledged yet.
+/// Maximum unacknowledged bytes per file.
 pub(super) const WINDOW_BYTES: usize = 3 << 20;
-/// Bytes handed over at once.
+/// Maximum bytes passed to hdfs-native in one write.
 pub(super) const PIECE_BYTES: usize = 256 << 10;
-/// A piece that is sent although the window is full: one packet of HDFS.
+/// Size of a probe, which is sent even though the window is full: one HDFS packet.
 pub(super) const PROBE_BYTES: usize = 64 << 10;
-/// How long to wait for acknowledgements before a probe is sent; doubles.
+/// Initial wait for acknowledgements before a probe is sent. Doubles after each probe.
 const FIRST_PROBE: Duration = Duration::from_millis(250);
 
-/// The window of one file.
 #[derive(Debug)]
 pub(super) struct Window {
     free: Arc<Semaphore>,
 }
 
-/// A piece that was let through.
+/// The next bytes to send.
 pub(super) enum Passed {
-    /// It fits.
+    /// A piece that fits in the window.
     Piece(Bytes),
-    /// The window is full: send this much anyway. hdfs-native notices that a DataNode is gone only when it is given
-    /// something to send, so that waiting alone might never end.
+    /// A small piece to send although the window is full. hdfs-native notices a dead DataNode only when it has data to
+    /// send, so waiting alone might never end.
     Probe(Bytes),
 }
 
-/// Bytes that give back their part of the window.
+/// A buffer that releases its window permit when dropped.
 struct Tracked {
     bytes: Bytes,
     _part: Option<OwnedSemaphorePermit>,
@@ -48,7 +48,8 @@ impl Window {
         Window { free: Arc::new(Semaphore::new(WINDOW_BYTES)) }
     }
 
-    /// Take the next piece off `rest`, when there is room for it, or a probe after `probes` of them found none.
+    /// Splits the next piece off `rest` once the window has room, or a probe after a timeout. `probes` is the number of
+    /// preceding probes.
     pub(super) async fn pass(&self, rest: &mut Bytes, probes: u32) -> Passed {
         let size = rest.len().min(PIECE_BYTES);
         let free = Arc::clone(&self.free).acquire_many_owned(size as u32);
@@ -82,7 +83,7 @@ mod tests {
         assert!(!window.is_empty());
         let Passed::Probe(probe) = window.pass(&mut rest, 0).await else { panic!("there is no room") };
         assert_eq!(probe.len(), PROBE_BYTES);
-        // A part of a piece still counts as the whole.
+        // A slice of a piece keeps the whole piece's permit.
         let part = held.remove(0).slice(10..20);
         held.clear();
         assert!(!window.is_empty());

@@ -1,9 +1,9 @@
-//! The directories of a local store: made durable before the first object lies in them, removed when the last is gone.
+//! Manages a local store's directories: synced before their first object is written, removed with their last.
 //!
-//! The first put into a directory, and whoever would remove it, also remove temporary files that a crash left there.
+//! The first put into a directory, and any attempt to remove it, also deletes temporary files left by a crash.
 //!
-//! The names of directories that are durable are remembered, so that the usual put pays for one sync of one directory.
-//! Another process may remove an empty directory between our look and our write; then the write is tried again.
+//! Directories known to be durable are cached, so a typical put syncs only one directory. If another process removes an
+//! empty directory between the check and the write, the write is retried.
 
 use super::writer;
 use crate::path::TEMPORARY;
@@ -15,24 +15,24 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Directories remembered as durable before all are forgotten and looked at anew.
+/// Capacity of the durable directory cache, which is cleared when full.
 const REMEMBERED: usize = 10_000;
-/// Tries to write into a directory that others keep removing.
+/// Maximum attempts to write into a directory that other processes keep removing.
 const TRIES: usize = 10;
 
-/// Remove what crashes left; whatever goes wrong here is no matter of the work at hand. True when something went.
+/// Removes temporary files left by crashes, ignoring errors. Returns whether any was removed.
 fn sweep(dir: &Path) -> bool {
     let Ok(entries) = fs::read_dir(dir) else { return false };
     entries.flatten().filter(remove_left).count() > 0
 }
 
-/// Whether there are no objects, nor directories, in a directory; that one has thousands is seen at the first.
+/// Whether a directory contains only temporary files. Stops at the first other entry.
 fn holds_only_temporary(dir: &Path) -> bool {
     let temporary = |entry: DirEntry| entry.file_name().to_string_lossy().starts_with(TEMPORARY);
     fs::read_dir(dir).is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(temporary)))
 }
 
-/// Remove a temporary file that a crash left; true when it was one and went.
+/// Removes `entry` if it is a temporary file left by a crash. Returns whether it was removed.
 fn remove_left(entry: &DirEntry) -> bool {
     let name = entry.file_name();
     let Some(name) = name.to_str().filter(|name| name.starts_with(TEMPORARY)) else { return false };
@@ -45,12 +45,11 @@ fn remove_left(entry: &DirEntry) -> bool {
     true
 }
 
-/// A root that is not there may come back.
+/// The error for a missing root. It is transient, because the root may be mounted again.
 pub(super) fn not_mounted(root: &Path) -> Error {
     Error::unavailable(format!("directory {} of local_roots is gone; is it mounted?", root.display()))
 }
 
-/// The directories below one location.
 #[derive(Debug)]
 pub(super) struct Dirs {
     base: PathBuf,
@@ -64,12 +63,11 @@ impl Dirs {
         Dirs { base, root, durable: Mutex::default() }
     }
 
-    /// The location.
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
 
-    /// An absent base is a disk that is not mounted, not an empty store.
+    /// Fails if the base directory is missing, which indicates an unmounted disk rather than an empty store.
     pub(super) fn check_base(&self) -> Result<()> {
         if self.base.is_dir() {
             return Ok(());
@@ -77,7 +75,7 @@ impl Dirs {
         Err(not_mounted(&self.base))
     }
 
-    /// Do something with a file whose directory must exist, and make sure that it does, durably.
+    /// Creates the parent directory of `file` durably if needed, then runs `act`.
     pub(super) fn with_parent<T>(&self, file: &Path, act: impl Fn() -> io::Result<T>) -> Result<T> {
         let dir = file.parent().unwrap_or(&self.root);
         let mut tries = 1;
@@ -85,7 +83,7 @@ impl Dirs {
             let made = self.make(&mut self.durable(), dir);
             let done = made.and_then(|()| Ok(act()?));
             match done {
-                // A directory that is remembered, or one above it, was removed by another process.
+                // Another process removed a cached directory or one of its ancestors.
                 Err(error) if error.kind() == ErrorKind::NotFound && tries < TRIES => {
                     self.durable().clear();
                     tries += 1;
@@ -111,7 +109,7 @@ impl Dirs {
         }
     }
 
-    /// Remove an object, and with `recursive` everything below it; missing is fine.
+    /// Deletes an object and, with `recursive`, everything below it. A missing object is not an error.
     pub(super) fn remove(&self, file: &Path, recursive: bool) -> Result<()> {
         use io::ErrorKind::{IsADirectory, NotADirectory, NotFound};
         let removed = match fs::remove_file(file) {
@@ -128,7 +126,7 @@ impl Dirs {
             other => other.context(|| format!("remove {}", file.display()))?,
         }
         self.prune(file);
-        // The nearest directory that is left holds the change; others of a pruned chain went with it.
+        // Sync the nearest remaining ancestor; the ones below it were pruned.
         for dir in file.ancestors().skip(1) {
             match fsx::sync_dir(dir) {
                 // Another process may prune it at any moment.
@@ -161,7 +159,7 @@ impl Dirs {
     }
 
     fn durable(&self) -> MutexGuard<'_, HashSet<PathBuf>> {
-        // The set is a memory aid; losing entries costs a sync, and no code panics in the middle of a change.
+        // Poisoning is harmless: the set is only a cache, and no code panics while changing it.
         self.durable.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,6 @@
-//! Listing a directory tree page by page: memory holds one open directory per level and one page.
+//! Lists a directory tree page by page, holding one page and one open directory per level.
 //!
-//! What appears or goes during the walk may be listed or not. Temporary files are passed over.
+//! Entries created or deleted during the walk may or may not be listed. Temporary files are skipped.
 
 use super::info;
 use crate::{Child, Entry, path};
@@ -10,57 +10,54 @@ use std::fs::{self, DirEntry, Metadata, ReadDir};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Most links to directories that are followed inside one another, which ends any cycle.
+/// Maximum nesting of followed directory symlinks, which stops any cycle.
 const MAX_NESTED_LINKS: u32 = 3;
-/// Entries of one page.
+/// Entries per page.
 const PAGE: usize = 1_000;
 
-/// How far a walk goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
     /// Objects at any depth; no folders.
     All,
-    /// One directory: its objects and its folders, looked into no further than to see that they are not empty.
+    /// The objects and non-empty subfolders of one directory.
     One,
 }
 
-/// How a walk treats links and directories that it may not read.
+/// How a walk treats symlinks and unreadable directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reach {
-    /// Links are not followed, and such a directory is an error.
+    /// Symlinks are not followed, and an unreadable directory is an error.
     Plain,
-    /// Links are followed, and such a directory is an unreadable entry.
+    /// Symlinks are followed, and an unreadable directory is reported as an entry.
     Complete,
 }
 
-/// A walk that has got somewhere.
 #[derive(Debug)]
 pub(super) struct Walk {
     root: PathBuf,
     depth: Depth,
     reach: Reach,
-    /// Outermost first.
+    /// The open directories, outermost first.
     open: Vec<Level>,
 }
 
 #[derive(Debug)]
 struct Level {
-    /// Its path below the root.
+    /// The directory's path below the root.
     folder: String,
     entries: ReadDir,
-    /// Links that were followed to get here.
+    /// Number of symlinks followed to reach this directory.
     links: u32,
 }
 
 impl Walk {
-    /// At the beginning of the folder `prefix`.
     pub(super) fn start(root: &Path, prefix: &str, depth: Depth, reach: Reach) -> Result<Walk> {
         let mut walk = Walk { root: root.to_owned(), depth, reach, open: Vec::new() };
         walk.enter(prefix, 0).context(|| format!("list {}", root.join(prefix).display()))?;
         Ok(walk)
     }
 
-    /// The next entries; none at the end.
+    /// Returns the next page of entries, which is empty at the end.
     pub(super) fn page(&mut self) -> Result<Vec<Entry>> {
         let mut page = Vec::new();
         while page.len() < PAGE {
@@ -110,7 +107,7 @@ impl Walk {
         if self.depth == Depth::All && path::fault(path).is_none() {
             return self.enter(path, links).map(|()| None);
         }
-        // What an operator made by hand, or a put is about to fill, is no folder yet.
+        // An empty directory, made by hand or by a put in progress, does not count as a folder.
         let is_filled = match fs::read_dir(entry.path()) {
             Ok(mut inside) => inside.any(|entry| !entry.is_ok_and(|entry| is_temporary(&entry))),
             Err(error) if self.reach == Reach::Complete => return Err(error),
@@ -136,7 +133,7 @@ impl Walk {
     }
 }
 
-/// The target of a link, which is the last of `links` nested ones.
+/// Returns the metadata of a symlink's target, rejecting cycles. `links` is the nesting depth including this link.
 fn follow(link: &Path, links: u32) -> io::Result<Metadata> {
     let target = fs::metadata(link)?;
     if target.is_dir() {

@@ -1,6 +1,6 @@
-//! One object being written: a temporary file that becomes the object or vanishes.
+//! Writes one object through a temporary file.
 //!
-//! Whoever drops a [`Pending`] without committing it removes the temporary file; only a crash leaves it.
+//! Dropping a [`Pending`] without committing it removes the temporary file; only a crash leaves it behind.
 
 use super::dirs::Dirs;
 use super::writer;
@@ -12,7 +12,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Bytes written before they are synced, so that no sync takes long, however large the object.
+/// Bytes written between syncs, so that no single sync is slow, even for a large object.
 const SYNC_EVERY: u64 = 256 << 20;
 
 /// A temporary file beside its target.
@@ -23,12 +23,11 @@ pub(super) struct Pending {
     temporary: Temporary,
     target: PathBuf,
     create_new: bool,
-    // Written and not synced.
     unsynced: u64,
 }
 
 impl Pending {
-    /// An empty temporary file for `target`.
+    /// Creates an empty temporary file for `target`.
     pub(super) fn create(dirs: Arc<Dirs>, target: PathBuf, create_new: bool) -> Result<Pending> {
         if create_new && target.exists() {
             return Err(exists(&target));
@@ -40,7 +39,6 @@ impl Pending {
         Ok(Pending { file, temporary: Temporary { dirs, path, in_force: false }, target, create_new, unsynced: 0 })
     }
 
-    /// Append.
     pub(super) fn write(mut self, batch: &[Bytes]) -> Result<Pending> {
         let doing = || format!("write {}", self.target.display());
         for chunk in batch {
@@ -54,7 +52,7 @@ impl Pending {
         Ok(self)
     }
 
-    /// Make the bytes durable, then visible, then the name durable.
+    /// Syncs the file, publishes it under the target name, then syncs the directory.
     pub(super) fn commit(mut self) -> Result<Metadata> {
         let target = &self.target;
         let doing = || format!("write {}", target.display());
@@ -70,7 +68,7 @@ impl Pending {
             fs::rename(temporary, target).map_err(Error::from)
         }
         .context(doing)?;
-        // After a link the temporary name is still to be removed.
+        // A hard link leaves the temporary name in place, so it must still be removed.
         self.temporary.in_force = !self.create_new;
         let dir = target.parent().unwrap_or(target).to_owned();
         drop(self);

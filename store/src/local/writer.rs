@@ -1,12 +1,11 @@
-//! Who writes a temporary file: its name says it, so that what a dead process left can be told from what a living one
-//! is about to finish.
+//! Temporary file names identify the writing process, so that abandoned files can be told from active ones.
 //!
 //! ```text
 //! .coffer-tmp-<boot>.<pid namespace>.<pid>-<random>
 //! ```
-//! The boot id is another one on every machine and after every start of it; a process id means something only in its
-//! namespace. So a writer is known to be dead only where all three say so. That of another machine or container, which
-//! may share the directory over a network, is never judged: its files go when nobody wrote to them for [`LEFT_AFTER`].
+//! The boot id differs per machine and per boot, and a pid is meaningful only in its namespace. So a writer is known to
+//! be dead only if its boot id and namespace match ours and its pid does not exist. Files from another machine or
+//! container, which may share the directory over a network, are removed once unmodified for [`ABANDONED_AFTER`].
 
 use crate::path::TEMPORARY;
 use rustix::io::Errno;
@@ -17,13 +16,13 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// A temporary file that nobody wrote to for so long was left by a crash, whoever wrote it.
+/// A temporary file unmodified for this long counts as abandoned, regardless of its writer.
 pub(super) const LEFT_AFTER: Duration = Duration::from_secs(24 * 3600);
 
-/// This process; `None` where the kernel does not tell.
+/// This process's identity; `None` if the kernel does not expose it.
 static OWN: LazyLock<Option<Writer>> = LazyLock::new(Writer::own);
 
-/// A process, among all that may share a directory.
+/// Identifies a process among all that may share a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Writer {
     boot: String,
@@ -40,7 +39,7 @@ impl Writer {
         (boot.len() == 32).then_some(Writer { boot, namespace, pid })
     }
 
-    /// As [`Writer::text`] wrote it, with what follows.
+    /// Parses the writer from a temporary file name; the inverse of [`Writer::text`].
     fn parse(name: &str) -> Option<Writer> {
         let (writer, _random) = name.strip_prefix(TEMPORARY)?.rsplit_once('-')?;
         let mut parts = writer.split('.');
@@ -53,14 +52,13 @@ impl Writer {
         format!("{}.{}.{}", self.boot, self.namespace, self.pid)
     }
 
-    /// Whether it ended, as far as `own` can tell. An id that was given out again only delays that.
+    /// Whether this writer is known to have exited, as seen from the process `own`. Pid reuse only delays detection.
     fn is_dead(&self, own: &Writer) -> bool {
         let judged = (&self.boot, self.namespace) == (&own.boot, own.namespace);
         judged && Pid::from_raw(self.pid).is_some_and(|pid| test_kill_process(pid) == Err(Errno::SRCH))
     }
 }
 
-/// The name of a new temporary file.
 pub(super) fn name() -> String {
     let random = Uuid::new_v4().simple();
     match &*OWN {
@@ -69,7 +67,7 @@ pub(super) fn name() -> String {
     }
 }
 
-/// Whether a temporary file of this name, last written to so long ago, was left by a crash.
+/// Whether a temporary file was left by a crash, given its name and the time since its last write.
 pub(super) fn is_left(name: &str, age: Option<Duration>) -> bool {
     if age.is_some_and(|age| age > LEFT_AFTER) {
         return true;
@@ -84,7 +82,7 @@ pub(super) fn is_left(name: &str, age: Option<Duration>) -> bool {
 pub(super) mod tests {
     use super::*;
 
-    /// The name of a temporary file of a process that has ended, here.
+    /// Returns a temporary file name whose writer is a local process that has exited.
     pub(in crate::local) fn name_of_a_dead_writer() -> String {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let pid = i32::try_from(child.id()).unwrap();
@@ -105,7 +103,7 @@ pub(super) mod tests {
         assert!(is_left(&dead, None));
         let writer = Writer::parse(&dead).unwrap();
         let young = Some(LEFT_AFTER);
-        // The same numbers on another machine, after another boot, or in another container.
+        // The same pid on another machine, after a reboot, or in another container.
         let elsewhere = Writer { boot: "0".repeat(32), ..writer.clone() };
         let container = Writer { namespace: own.namespace + 1, ..writer.clone() };
         for other in [elsewhere, container, Writer { pid: 1, ..writer.clone() }] {

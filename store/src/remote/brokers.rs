@@ -1,14 +1,13 @@
-//! Which broker serves a call.
+//! Broker selection and fail-over.
 //!
-//! The one that served last is asked first. When it cannot be reached the next one is, as long as no byte of a body has
-//! left. When there are several, none of which has memory at once, the first of those is asked again and waits in turn.
-//! One that does not get through to the storage says why, and the next try goes to another (`setbacks`).
+//! The broker that served the last call is tried first. If it is unreachable the next one is tried, as long as no body
+//! byte has been sent. If all brokers are out of memory, the request queues at the first of them. A broker that cannot
+//! reach the storage returns the error, and the retry goes to another broker (`setbacks`).
 //!
-//! A broker that accepts connections and says nothing (stopped, swapped out, cut off) must not hold a call for long, while
-//! a storage that is slow may: so whoever waits for an answer pings the broker meanwhile, over a connection of its own
-//! that no flow control of a body can hold up. A broker that does not answer that counts as one that cannot be reached: at
-//! once while another one can still be asked, and only after several pings when a body is on its way, whose bytes would have
-//! to be read and sent again.
+//! A slow storage may delay a call, but a broker that accepts connections and never responds (stopped, swapping,
+//! partitioned) must not. So the client pings the broker while it waits, on a separate connection that a body's flow
+//! control cannot block. A broker that misses a ping counts as unreachable. Once a body is being sent it takes several
+//! missed pings, because the body would have to be read and sent again.
 
 use super::setbacks;
 use coffer_proto::channel::{MAX_MESSAGE_BYTES, connect, connect_patient};
@@ -21,21 +20,20 @@ use std::time::Duration;
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// Between pings of a broker that owes an answer, and before the first.
+/// Interval between pings while waiting for a response, and the delay before the first.
 const PING_EVERY: Duration = Duration::from_secs(3);
-/// A broker that takes longer to answer one does not answer.
+/// Timeout for one ping.
 const PING_WITHIN: Duration = Duration::from_secs(10);
-/// Pings in a row without an answer, and without a byte that went, before a body on its way is given up.
+/// Consecutive missed pings, with no bytes sent, after which an upload in progress is abandoned.
 const MISSES: u32 = 3;
-/// How long a broker may wait for memory while others have not been asked, milliseconds.
+/// How long a broker may wait for memory while other brokers are untried, in milliseconds.
 const MEMORY_WAIT_MS: u32 = 1_000;
 
-/// Ways to call a broker.
 #[derive(Clone)]
 pub(super) struct Client {
-    /// Calls of one message.
+    /// The client for unary calls.
     pub(super) calls: BrokerClient<Channel>,
-    /// For streams of bytes.
+    /// The channel for streaming object bytes.
     pub(super) channel: Channel,
 }
 
@@ -53,14 +51,14 @@ pub(super) struct Broker {
     pings: BrokerClient<Channel>,
 }
 
-/// Why a broker was left.
+/// Why a call moved on to the next broker.
 enum Left {
     Unreachable(Error),
     Busy(Error),
 }
 
 impl Brokers {
-    /// Connects when first used. Call it within a tokio runtime.
+    /// Creates clients that connect lazily. Must be called within a tokio runtime.
     pub(super) fn open(location: &str, addresses: &[String]) -> Result<Brokers> {
         let all = addresses.iter().map(|address| Broker::open(address)).collect::<Result<Vec<_>>>()?;
         Ok(Brokers { location: location.to_owned(), all, preferred: AtomicUsize::new(0) })
@@ -74,7 +72,7 @@ impl Brokers {
         self.all.iter().map(|broker| broker.name.as_str()).collect()
     }
 
-    /// Ask the first one last from now on, unless all were `tried`.
+    /// Moves the currently preferred broker to the end of the order. Returns false if `tried` covers all brokers.
     pub(super) fn pass_over(&self, tried: usize) -> bool {
         let first = self.in_order().first().copied().filter(|_| tried < self.all.len());
         first.inspect(|at| setbacks::note(&self.location, &self.all[*at].name)).is_some()
@@ -87,8 +85,8 @@ impl Brokers {
         candidates
     }
 
-    /// Make a call. `request` gets a client and how long the broker may wait for memory (milliseconds, 0: in turn); `sent`
-    /// says how many messages of a body have left, and with none of them a request can still be made again.
+    /// Makes a call with fail-over. `request` receives a client and the broker's memory wait limit in milliseconds (0:
+    /// unlimited). `sent` returns the number of body messages sent; fail-over is possible only while it is 0.
     pub(super) async fn ask<T, F>(
         &self,
         sent: impl Fn() -> u64,
@@ -108,7 +106,8 @@ impl Brokers {
                 if outcome.as_ref().is_err_and(|error| error.kind().is_transient()) {
                     setbacks::note(&self.location, &broker.name);
                 }
-                // "Not found" is an answer too. Otherwise the next call would wait for a silent broker again.
+                // `NotFound` also marks the broker as working, so that the next call does not retry an unresponsive
+                // one.
                 if outcome.as_ref().map_or_else(|error| error.kind() == ErrorKind::NotFound, Result::is_ok) {
                     self.preferred.store(at, Ordering::Relaxed);
                 }
@@ -123,7 +122,7 @@ impl Brokers {
                 }
             }
             unreachable.truncate(self.all.len());
-            // Asked without a limit a broker is not busy again, so this ends.
+            // A broker with no wait limit never reports busy, so the loop terminates.
             if waits_for_memory.is_empty() || wait == 0 {
                 unreachable.append(&mut busy);
                 return Err(Error::unavailable(unreachable.join("; ")));
@@ -152,8 +151,8 @@ impl Broker {
         Ok(Broker { name: format!("broker {address}"), client: Client { calls, channel }, pings })
     }
 
-    /// How a call ended: with an answer, with a reason to ask another broker, or with an error that another broker would
-    /// answer as well.
+    /// Runs a call. Returns the response, an inner error that calls for fail-over, or an outer error that any broker
+    /// would return.
     async fn outcome<T>(
         &self,
         call: impl Future<Output = Result<T, Status>>,
@@ -176,14 +175,15 @@ impl Broker {
         }
     }
 
-    /// Ends when the broker answers no ping.
+    /// Pings the broker, and completes with an error once it counts as unresponsive.
     async fn silent(&self, sent: impl Fn() -> u64) -> Status {
         let mut watch = Watch::default();
         loop {
             tokio::time::sleep(PING_EVERY).await;
             let mut pings = self.pings.clone();
             let status = match tokio::time::timeout(PING_WITHIN, pings.ping(PingRequest::default())).await {
-                // A broker that stops takes no new connections, and finishes what it does; one that died has ended the call.
+                // A refused ping is not a miss: a stopping broker refuses new connections but finishes its calls, and a
+                // dead one has already failed the call.
                 Ok(Err(status)) if is_transport(&status) && !is_refused(&status) => Some(status),
                 Ok(_) => None,
                 Err(_) => Some(Status::unavailable(format!(
@@ -200,13 +200,13 @@ impl Broker {
         }
     }
 
-    /// What a broker answered, under its name: "permission denied" is of use only with the host it was denied on.
+    /// Converts a status to an error that names this broker, since "permission denied" is useless without the host.
     fn error(&self, status: &Status) -> Error {
         error_of(status, &self.name)
     }
 }
 
-/// What became of the pings during one call.
+/// Counts missed pings during one call.
 #[derive(Debug, Default)]
 struct Watch {
     missed: u32,
@@ -214,7 +214,7 @@ struct Watch {
 }
 
 impl Watch {
-    /// Whether the call is given up after this ping; `sent`: messages of its body that have left.
+    /// Records a ping result and returns whether to abandon the call. `sent` counts the body messages sent.
     fn gives_up(&mut self, answered: bool, sent: u64) -> bool {
         let moves = std::mem::replace(&mut self.sent, sent) != sent;
         self.missed = if answered || moves { 0 } else { self.missed + 1 };
@@ -222,7 +222,7 @@ impl Watch {
     }
 }
 
-/// As [`Broker::error`], where only the name is at hand.
+/// Like [`Broker::error`], given only the broker's name.
 pub(super) fn error_of(status: &Status, broker: &str) -> Error {
     let error = from_status(status, broker);
     match error.message().starts_with(broker) {
@@ -242,7 +242,7 @@ mod tests {
         Brokers::open("s3://bucket", &addresses).unwrap()
     }
 
-    /// The answers of calls in order, and how long each was allowed to wait for memory.
+    /// Scripted responses, in order, and the memory wait limit that each call was given.
     struct Script {
         answers: Mutex<std::vec::IntoIter<Result<u8, Status>>>,
         waits: Mutex<Vec<u32>>,
@@ -296,7 +296,7 @@ mod tests {
         let mut watch = Watch::default();
         assert!(watch.gives_up(false, 0), "another broker can be asked at once");
         let mut watch = Watch::default();
-        // Messages that go show that somebody is there.
+        // Progress in sending resets the count of missed pings.
         let pings = [(false, 1), (false, 9), (false, 9), (false, 9), (true, 9), (false, 9), (false, 9), (false, 9)];
         let given_up = pings.map(|(answered, sent)| watch.gives_up(answered, sent));
         assert_eq!(given_up, [false, false, false, false, false, false, false, true]);

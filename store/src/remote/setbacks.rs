@@ -1,25 +1,26 @@
-//! Brokers that answered lately, but did not get through to a storage: a firewall or a mount may be wrong on one host alone.
+//! Tracks brokers that recently failed to reach a storage, e.g. because of one host's firewall or mount.
 //!
-//! They are asked last. The process remembers that and not the store, since each statement and each try of a task opens its own.
+//! Such brokers are tried last. The record is process-wide, because each statement and task attempt opens its own
+//! store.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long one is remembered: longer than a job waits between two tries.
+/// How long a failure is remembered. Longer than a job's delay between attempts.
 const REMEMBERED: Duration = Duration::from_secs(300);
 
-/// By location and broker.
+/// Time of the last failure, by location and broker.
 type Setbacks = BTreeMap<(String, String), Instant>;
 
-/// The broker did not get through just now.
+/// Records that `broker` just failed to reach `location`.
 pub(super) fn note(location: &str, broker: &str) {
     let mut all = all();
     all.retain(|_, at| at.elapsed() < REMEMBERED);
     all.insert((location.to_owned(), broker.to_owned()), Instant::now());
 }
 
-/// When it last did not, if that still counts.
+/// When `broker` last failed to reach `location`, unless that record has expired.
 pub(super) fn last(location: &str, broker: &str) -> Option<Instant> {
     all().get(&(location.to_owned(), broker.to_owned())).copied().filter(|at| at.elapsed() < REMEMBERED)
 }

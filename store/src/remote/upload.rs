@@ -1,8 +1,8 @@
-//! The messages of one put: open, then, once the broker is ready for them, chunks with offset and CRC32C, and finish
-//! with the length and the CRC32C of those sums: as good as one over all bytes, at no cost.
+//! The client's message stream for one put: an open message; once the broker is ready, chunks with offset and CRC32C;
+//! then a finish message with the length and a CRC32C of the chunk CRCs, which covers all bytes without a second pass.
 //!
-//! gRPC gives a client no way to end its stream with an error. So when the body fails, the stream just ends; the broker
-//! finds no finish message and throws the bytes away, and the cause is kept here for the caller.
+//! A gRPC client cannot end its stream with an error. If the body fails, the stream ends without a finish message, so
+//! the broker discards the bytes. The cause is kept here for the caller.
 
 use crate::{ByteStream, body};
 use bytes::Bytes;
@@ -15,15 +15,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// A body on its way, and what became of it.
 pub(super) struct Upload {
     shared: Arc<Mutex<Shared>>,
-    // The transport goes on sending when the caller gives up waiting for answers; this tells it to stop.
+    // Cancels the message stream on drop; the transport would keep sending after the caller stops waiting.
     given_up: DropGuard,
 }
 
 struct Shared {
-    // Taken when a broker is ready for the first chunk; until then another broker may have it.
+    // Taken when a broker is ready for the first chunk. Until then the put can fail over to another broker.
     body: Option<ByteStream>,
     fault: Option<Error>,
     sent: u64,
@@ -43,18 +42,17 @@ impl Upload {
         Upload { shared, given_up: CancellationToken::new().drop_guard() }
     }
 
-    /// How many messages beyond the opening one were asked for.
+    /// Number of messages requested by the transport after the open message.
     pub(super) fn sent(&self) -> u64 {
         with(&self.shared, |shared| shared.sent)
     }
 
-    /// Why the body ended early.
+    /// Takes the error that ended the body early, if any.
     pub(super) fn fault(&self) -> Option<Error> {
         with(&self.shared, |shared| shared.fault.take())
     }
 
-    /// The messages to send, all but the first when `ready` says so; again from the start as long as the body is
-    /// untouched.
+    /// The message stream: `open` at once, the rest after `ready` fires. Repeatable while the body is unread.
     pub(super) fn messages(
         &self,
         open: OpenWrite,
@@ -67,7 +65,7 @@ impl Upload {
     }
 }
 
-/// The sending side, in the hands of the transport.
+/// The sending half, owned by the transport.
 struct Messages {
     shared: Arc<Mutex<Shared>>,
     given_up: CancellationToken,
@@ -79,7 +77,7 @@ impl Messages {
             Step::Open(open, ready) => return Some((message(Kind::Open(*open), Bytes::new()), Step::Body(ready))),
             Step::Body(ready) => {
                 ready.await.ok()?;
-                // At one moment: who asks in between would offer a body that is gone.
+                // Update `sent` and `body` under one lock, or a fail-over in between would retry without a body.
                 let taken = with(&self.shared, |shared| {
                     shared.sent += 1;
                     shared.body.take()
@@ -115,7 +113,7 @@ impl Messages {
 }
 
 fn with<T>(shared: &Mutex<Shared>, act: impl FnOnce(&mut Shared) -> T) -> T {
-    // Nothing panics inside; even so both fields stay meaningful.
+    // Poisoning is harmless: no closure panics, and the fields would stay valid anyway.
     act(&mut shared.lock().unwrap_or_else(PoisonError::into_inner))
 }
 

@@ -1,7 +1,7 @@
-//! A listing that goes on when it breaks off, as it does when the broker dies that gives it.
+//! A listing that resumes after a failure, such as the death of its broker.
 //!
-//! It is begun again, perhaps elsewhere, and entries that were given before are passed over. Listings have no order that
-//! all stores keep, so these are remembered, by a hash each and up to a number; a longer listing that breaks off fails.
+//! The listing is restarted, possibly on another broker, and entries already yielded are skipped. Stores share no
+//! listing order, so yielded entries are tracked by hash, up to a limit. A longer listing cannot resume.
 
 use coffer_stdx::{Result, retry};
 use futures::future::BoxFuture;
@@ -9,7 +9,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Entries that are remembered, 16 bytes each.
+/// Maximum number of yielded entries tracked, at 16 bytes each.
 const REMEMBERED: usize = 1 << 18;
 
 type Entries<T> = BoxStream<'static, Result<T>>;
@@ -19,11 +19,11 @@ struct Listing<T, F> {
     path: fn(&T) -> &str,
     entries: Entries<T>,
     given: HashSet<u128>,
-    /// Whether something was given since it was begun: else it breaks off for good.
+    /// Whether this attempt yielded a new entry. Without progress, an error is final.
     moved: bool,
 }
 
-/// What `list` gives, each entry once, by its `path`.
+/// Yields the entries of `list`, restarting it after transient errors and deduplicating by `path`.
 pub(super) async fn patient<T, F>(list: F, path: fn(&T) -> &str) -> Result<Entries<T>>
 where
     T: Send + 'static,
@@ -59,7 +59,7 @@ impl<T, F: Fn() -> BoxFuture<'static, Result<Entries<T>>>> Listing<T, F> {
     }
 }
 
-/// So long that no two names of a listing have the same.
+/// A 128-bit hash, wide enough that paths in one listing do not collide.
 fn hash(path: &str) -> u128 {
     let half = |salt: u8| {
         let mut hasher = DefaultHasher::new();
@@ -76,7 +76,7 @@ mod tests {
     use futures::FutureExt;
     use std::sync::Mutex;
 
-    /// A store whose listings are these, one after the other.
+    /// Collects a resumable listing whose successive attempts return `listings`.
     async fn listed(listings: Vec<Vec<Result<&'static str>>>) -> Result<Vec<&'static str>> {
         let rest = Mutex::new(listings.into_iter());
         let list = move || {
@@ -91,7 +91,7 @@ mod tests {
         let gone = || Err(Error::unavailable("the broker died"));
         let all = listed(vec![vec![Ok("a"), Ok("b"), gone()], vec![Ok("c"), Ok("b"), gone()], vec![Ok("d"), Ok("a")]]);
         assert_eq!(all.await.unwrap(), ["a", "b", "c", "d"]);
-        // Nothing new came since the last break: it is not begun once more.
+        // An attempt that yields nothing new is not restarted.
         for listings in [vec![vec![gone()]], vec![vec![Ok("a"), gone()], vec![Ok("a"), gone()]]] {
             assert_eq!(listed(listings).await.unwrap_err().kind(), ErrorKind::Unavailable);
         }

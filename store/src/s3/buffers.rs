@@ -1,11 +1,11 @@
-//! Reuses the buffers of upload parts. The allocator returns such large blocks to the kernel, which clears them page by page
-//! for the next part.
+//! A pool of upload part buffers. Without it, the allocator would return these large blocks to the kernel, which zeroes
+//! them page by page for the next part.
 
 use super::parts::SMALLEST;
 use bytes::Bytes;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Idle buffers per process. They are outside every memory budget.
+/// Maximum idle buffers per process. They do not count against any memory budget.
 const MAX_IDLE: usize = 2;
 
 static IDLE: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
@@ -20,7 +20,7 @@ pub(super) fn take(capacity: usize) -> Vec<u8> {
     reused.unwrap_or_else(|| Vec::with_capacity(capacity))
 }
 
-/// The buffer can be taken again once the last reference to these bytes is gone.
+/// Converts a buffer to `Bytes`. It returns to the pool when the last reference is dropped.
 pub(super) fn freeze(buffer: Vec<u8>) -> Bytes {
     Bytes::from_owner(Reusable(buffer))
 }

@@ -17,16 +17,17 @@ use futures::FutureExt as _;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// For finding credentials in the surroundings; shorter than any request may take, so that its error is the one shown.
+/// Timeout for loading credentials from the environment. Shorter than any request timeout, so that its error is the one
+/// reported.
 const CREDENTIALS_WITHIN: Duration = Duration::from_secs(6);
 
-/// A client for the location; nothing is connected yet. Bodies of answers may stand still for `stall`. Certificates are checked against those of this host, or the
-/// file in `SSL_CERT_FILE`.
+/// Builds a client without connecting. `stall` is the stall timeout for response bodies. Certificates are verified
+/// against the system roots, or the file in `SSL_CERT_FILE`.
 pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
     let http = transport::for_service(CONNECT_WITHIN);
     let (send, expect) = match settings.checksums {
         true => (RequestChecksumCalculation::WhenSupported, ResponseChecksumValidation::WhenSupported),
-        // Many services refuse, or silently keep, the framing that checksums of streams come in.
+        // Many services reject the chunked framing of streaming checksums, or silently store it as data.
         false => (RequestChecksumCalculation::WhenRequired, ResponseChecksumValidation::WhenRequired),
     };
     let mut config = aws_sdk_s3::Config::builder()
@@ -41,7 +42,7 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
         .response_checksum_validation(expect)
         .retry_config(RetryConfig::disabled())
         .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT_WITHIN).build())
-        // Of requests `moving` sees more than the SDK does.
+        // `moving` detects stalled uploads more accurately than the SDK does.
         .stalled_stream_protection(
             StalledStreamProtectionConfig::enabled().upload_enabled(false).grace_period(stall).build(),
         );
@@ -51,9 +52,8 @@ pub(super) async fn client(settings: &Settings, stall: Duration) -> Client {
     Client::from_conf(config.build())
 }
 
-/// Where requests go. The SDK works that out for each of them, as what it keeps is bound to the name of the object. All
-/// requests of a client are for one bucket, so the first answer holds for all; only Amazon's directory buckets have
-/// operations that go elsewhere.
+/// Caches the resolved endpoint. The SDK's own cache is keyed by object name, so it resolves again for each request. A
+/// client serves one bucket, so the first result applies to all; only AWS directory buckets use several endpoints.
 #[derive(Debug, Default)]
 struct OneBucket {
     rules: DefaultResolver,
@@ -68,7 +68,7 @@ impl ResolveEndpoint for OneBucket {
         EndpointFuture::new(async move {
             let endpoint = self.rules.resolve_endpoint(params).await?;
             if params.bucket().is_some_and(|bucket| !bucket.ends_with("--x-s3")) {
-                // Another request may have been quicker, with the same outcome.
+                // A concurrent request may already have stored the same endpoint.
                 let _ = self.found.set(endpoint.clone());
             }
             Ok(endpoint)
@@ -97,8 +97,8 @@ async fn credentials(settings: &Settings, http: &SharedHttpClient) -> SharedCred
     SharedCredentialsProvider::new(provider.build().boxed().await)
 }
 
-/// The keys of the properties, else what the surroundings have: environment, profile files, web identity, the role of a
-/// container or of the machine. Those are found when they are first needed, and again before they expire.
+/// The keys from the properties, or else the default credential chain: environment, profile files, web identity,
+/// container or instance role. The chain loads on first use and refreshes before expiry.
 async fn base_credentials(settings: &Settings) -> SharedCredentialsProvider {
     if let Some(login) = &settings.login {
         let token = login.token.as_ref().map(|token| token.reveal().to_owned());
@@ -119,7 +119,7 @@ mod tests {
     use aws_sdk_s3::presigning::PresigningConfig;
     use coffer_proto::v1::StorageSpec;
 
-    /// Where a request for the object `a b` goes.
+    /// The URI of a request for the object `a b`.
     async fn uri(properties: &[(&str, &str)]) -> String {
         let keys = [("s3.access_key", "a"), ("s3.secret_key", "hunter2"), ("s3.session_token", "t0ken")];
         let all = keys.iter().chain(properties);

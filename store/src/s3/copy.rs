@@ -1,10 +1,10 @@
-//! A copy within the bucket, which the service makes by itself.
+//! Server-side copy within the bucket.
 
 use super::{Inner, S3Store, WORK_WITHIN, answered};
 use coffer_stdx::Result;
 
 impl Inner {
-    /// Copy an object by one request, which services take for at most 5 GiB.
+    /// Copies an object with a single request, which services accept for up to 5 GiB.
     pub(super) async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let request = self.request("copy to", to);
         let source = encoded(&self.settings.bucket, from);
@@ -20,7 +20,7 @@ impl Inner {
     }
 }
 
-/// "bucket/key" as the header of a copy wants it.
+/// Formats "bucket/key", percent-encoded, for the copy source header.
 fn encoded(bucket: &str, key: &str) -> String {
     let mut source = format!("{bucket}/");
     for byte in key.bytes() {

@@ -1,4 +1,4 @@
-//! A body is cut into parts, and the memory that the part being cut takes.
+//! Splits a body into upload parts, and reserves memory for the part being filled.
 
 use super::buffers;
 use crate::budget::Permit;
@@ -8,14 +8,14 @@ use coffer_stdx::Result;
 use futures::stream::Fuse;
 use futures::{StreamExt, TryStreamExt};
 
-/// Memory for the part being cut, kept until the put ends.
+/// The memory reservation for the part being filled, held until the put ends.
 pub(super) struct Room {
     taken: Vec<Permit>,
     bytes: usize,
 }
 
 impl Room {
-    /// For `bytes`, when others have given back what they had of them.
+    /// Reserves `bytes`, waiting until they are available.
     pub(super) async fn take(budget: &Budget, bytes: usize) -> Room {
         Room { taken: vec![budget.take(bytes as u64).await], bytes }
     }
@@ -25,7 +25,7 @@ impl Room {
         self.bytes
     }
 
-    /// Make it fit a part of `bytes`, if there is memory for that now.
+    /// Grows the reservation to `bytes` without waiting. Returns false if that memory is not available.
     pub(super) fn grow(&mut self, budget: &Budget, bytes: usize) -> bool {
         if bytes > self.bytes {
             let Some(more) = budget.try_take((bytes - self.bytes) as u64) else { return false };
@@ -36,10 +36,9 @@ impl Room {
     }
 }
 
-/// A body being cut into parts.
 pub(super) struct Cut {
     body: Fuse<ByteStream>,
-    // What the last chunk held beyond the end of a part.
+    // The remainder of the last chunk, past the end of the previous part.
     rest: Bytes,
 }
 
@@ -48,7 +47,7 @@ impl Cut {
         Cut { body: body.fuse(), rest: Bytes::new() }
     }
 
-    /// Whether all bytes are in parts; waits for the next one. So nobody takes memory for a part that never comes.
+    /// Waits for more bytes and returns whether the body has ended, to avoid reserving memory for an empty part.
     pub(super) async fn ended(&mut self) -> Result<bool> {
         while self.rest.is_empty() {
             let Some(chunk) = self.body.try_next().await? else { return Ok(true) };
@@ -57,7 +56,7 @@ impl Cut {
         Ok(false)
     }
 
-    /// The next part, full unless the body ended. `expected` bytes are made room for; a body of a single chunk is not
+    /// Returns the next part, which is full unless the body ended. Preallocates `expected` bytes. A single chunk is not
     /// copied.
     pub(super) async fn part(&mut self, bytes: usize, expected: usize) -> Result<Bytes> {
         let mut whole = self.rest.split_to(self.rest.len().min(bytes));
@@ -126,7 +125,7 @@ mod tests {
         assert!(!room.grow(&budget, 32 * MIB) && room.bytes() == 16 * MIB);
         drop(others);
         assert!(room.grow(&budget, 32 * MIB) && room.bytes() == 32 * MIB && budget.used() == 32 << 20);
-        // It keeps what it has.
+        // The reservation never shrinks.
         assert!(room.grow(&budget, 8 * MIB) && room.bytes() == 32 * MIB);
         drop(room);
         assert_eq!(budget.used(), 0);

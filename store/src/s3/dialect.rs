@@ -16,7 +16,6 @@ use coffer_stdx::ErrorKind;
 use md5::{Digest as _, Md5};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A request that writes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Write {
     Object { create_new: bool },
@@ -68,7 +67,7 @@ pub(super) fn add_md5(request: &mut HttpRequest) {
     }
 }
 
-/// What is known about the service behind one store.
+/// The headers that one store's service is known to accept or require.
 #[derive(Debug)]
 pub(super) struct Dialect {
     conditional_puts: AtomicBool,

@@ -1,7 +1,7 @@
-//! What the SDK says when a request fails, as our errors: the only place that knows S3's error codes.
+//! Converts SDK errors to Coffer errors. This is the only module that knows S3's error codes.
 //!
-//! The error text names the operation, the object, the endpoint and the cause at the bottom of the SDK's chain, because
-//! "dispatch failure" helps nobody.
+//! Each message names the operation, the object, the endpoint and the root cause, because the SDK's top-level "dispatch
+//! failure" is useless on its own.
 
 use super::transport::proxy_variable;
 use aws_sdk_s3::config::http::HttpResponse;
@@ -11,7 +11,7 @@ use coffer_stdx::{Error, ErrorKind};
 use std::error::Error as StdError;
 use std::time::{Duration, SystemTime};
 
-/// A clock that is off by more is why a service refuses requests.
+/// Clock skew above this many seconds is reported as the reason for a rejected request.
 const CLOCKS_DIFFER_SECONDS: i64 = 240;
 /// Credential failures that a retry cannot fix: the SDK's texts for a bad profile (on the first request and on later
 /// ones), and error codes of STS.
@@ -24,27 +24,27 @@ const PERMANENT_CREDENTIAL_ERRORS: [&str; 6] = [
     "ValidationError",
 ];
 
-/// A request that failed: what it wanted, at which endpoint.
+/// The context of a request, for building its error message.
 #[derive(Debug, Clone)]
 pub(super) struct Request {
-    /// "put s3://bucket/key".
+    /// The operation and its target, e.g. "put s3://bucket/key".
     pub(super) doing: String,
     pub(super) endpoint: String,
     pub(super) bucket: String,
-    /// Whether the keys came as properties, not from the surroundings.
+    /// Whether the keys came from properties rather than from the default credential chain.
     pub(super) has_keys: bool,
     /// Whether the keys are exchanged for those of `s3.role_arn`.
     pub(super) has_role: bool,
-    /// Whether the bucket is a part of the host's name at an endpoint that somebody set.
+    /// Whether virtual-hosted addressing is used with a custom endpoint.
     pub(super) bucket_in_host: bool,
 }
 
-/// A failed request as an error of ours, with the code the server gave.
+/// A failed request: the converted error and the server's error code.
 #[derive(Debug, Clone)]
 pub(super) struct Failure {
     pub(super) error: Error,
     pub(super) code: String,
-    /// A refusal without a reason: the answer had no body, as any answer to HEAD.
+    /// Whether the request was rejected without an error body, as is always the case for HEAD.
     pub(super) untold: bool,
 }
 
@@ -55,12 +55,12 @@ impl From<Failure> for Error {
 }
 
 impl Request {
-    /// No answer came in time.
+    /// The failure for a request that got no response within `limit`.
     pub(super) fn late(&self, limit: Duration) -> Failure {
         self.silent(&format!("did not answer within {} s", limit.as_secs_f32()))
     }
 
-    /// Neither did bytes of the request go nor did an answer come.
+    /// The failure for a request that neither sent bytes nor got a response for `limit`.
     pub(super) fn stalled(&self, limit: Duration) -> Failure {
         self.silent(&format!("neither accepted data nor answered for {} s", limit.as_secs_f32()))
     }
@@ -73,7 +73,6 @@ impl Request {
         Failure { error: Error::timeout(message), code: String::new(), untold: false }
     }
 
-    /// The SDK's error.
     pub(super) fn failed<E>(&self, error: SdkError<E, HttpResponse>) -> Failure
     where
         E: ProvideErrorMetadata + StdError + Send + Sync + 'static,
@@ -98,7 +97,7 @@ impl Request {
         Failure { error: Error::new(kind, message), code, untold }
     }
 
-    /// No answer came: why, and what to do about it.
+    /// Converts an SDK error that has no HTTP response, adding the cause and advice.
     fn unanswered<E>(&self, error: &SdkError<E, HttpResponse>) -> Failure
     where
         E: StdError + Send + Sync + 'static,
@@ -149,16 +148,16 @@ impl Request {
         Failure { error: Error::new(kind, message), code: String::new(), untold: false }
     }
 
-    /// One of many objects in a request was refused.
+    /// The failure for one object that a batch request rejected.
     pub(super) fn refused(&self, key: Option<&str>, code: Option<&str>, said: Option<&str>) -> Failure {
         let [key, code, said] = [key, code, said].map(Option::unwrap_or_default);
-        // Such errors have no status of their own; what is not in the table is a failure of the server.
+        // Per-object errors have no HTTP status, so treat unknown codes as server errors.
         let kind = kind(code, 500);
         let message = format!("{}: endpoint {} refused '{key}': {code}: {said}", self.doing, self.endpoint);
         Failure { error: Error::new(kind, message), code: code.to_owned(), untold: false }
     }
 
-    /// The body of an answer ended before its end.
+    /// The error for a truncated response body.
     pub(super) fn broke_off(&self, error: &(dyn StdError + 'static)) -> Error {
         let cause = root_cause(error);
         Error::unavailable(format!("{}: endpoint {}: the body broke off: {cause}", self.doing, self.endpoint))
@@ -213,10 +212,10 @@ impl Request {
     }
 }
 
-/// What an answer says beside its code.
+/// Details of a response other than its error code.
 struct Told<'a> {
     status: u16,
-    /// Of the bucket; empty when not told.
+    /// The bucket's region; empty if the response does not name it.
     region: &'a str,
     /// Seconds that this host's clock is ahead of the service's.
     ahead: i64,
@@ -242,8 +241,8 @@ fn is_about_credentials(chain: &str) -> bool {
     chain.contains("credential") || chain.contains("identity")
 }
 
-/// Nobody has credentials, or somebody who may have them gave none now: a metadata service that is overloaded, a refresh
-/// that failed. The SDK counts a metadata service that does not answer among those that have none.
+/// Classifies a credential failure: permanent if none are configured, transient if a provider failed (an overloaded
+/// metadata service, a failed refresh). The SDK reports an unresponsive metadata service as having none.
 fn without_credentials(chain: &str) -> (ErrorKind, &'static str) {
     if PERMANENT_CREDENTIAL_ERRORS.iter().any(|text| chain.contains(*text)) {
         return (
@@ -266,7 +265,8 @@ fn without_credentials(chain: &str) -> (ErrorKind, &'static str) {
     }
 }
 
-/// The kind of a code, else of a status. Codes come first: a server may send a code under an unusual status.
+/// Maps an error code, or else the HTTP status, to an error kind. The code wins, because a server may send it with an
+/// unusual status.
 fn kind(code: &str, status: u16) -> ErrorKind {
     match code {
         "NoSuchKey" | "NoSuchBucket" | "NoSuchUpload" | "NotFound" => ErrorKind::NotFound,
@@ -313,7 +313,7 @@ fn kind_of_status(status: u16) -> ErrorKind {
         409 | 429 => ErrorKind::Unavailable,
         412 => ErrorKind::AlreadyExists,
         507 => ErrorKind::NoSpace,
-        // 200 with an answer that is not one: a proxy's page, or a body that broke off.
+        // A 2xx status with an unusable body: a proxy's page or a truncated response.
         200..=299 | 408 | 500..=599 => ErrorKind::Unavailable,
         _ => ErrorKind::Invalid,
     }
@@ -329,7 +329,6 @@ fn status_text(status: u16) -> &'static str {
     }
 }
 
-/// All texts of a chain of errors.
 fn chain(error: &(dyn StdError + 'static)) -> String {
     let (mut texts, mut at) = (error.to_string(), error);
     while let Some(source) = at.source() {
@@ -339,7 +338,7 @@ fn chain(error: &(dyn StdError + 'static)) -> String {
     texts
 }
 
-/// The text at the bottom of a chain of errors, where the useful part is, in one line.
+/// The innermost message of an error chain, which is the useful one, on a single line.
 fn root_cause(error: &(dyn StdError + 'static)) -> String {
     let mut at = error;
     while let Some(source) = at.source() {

@@ -1,7 +1,7 @@
-//! Listings, page by page. A listing is complete or fails, because deletion relies on it.
+//! Paged listings. A listing is complete or fails, because deletion relies on it.
 //!
-//! A service that knows only the first version of ListObjects answers a request of the second without a continuation token.
-//! The listing then continues with the markers of the first version.
+//! A service that supports only ListObjects V1 answers a V2 request without a continuation token. The listing then
+//! continues with V1 markers.
 
 use super::{ANSWER_WITHIN, GIVE_UP_AFTER, Inner, S3Store, answered, milliseconds};
 use crate::{Child, Entry, EntryStream, ObjectInfo};
@@ -10,7 +10,6 @@ use coffer_stdx::{Error, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 
-/// How far a listing goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Depth {
     All,
@@ -30,12 +29,11 @@ struct Page {
     objects: Vec<Object>,
     folders: Vec<CommonPrefix>,
     is_truncated: bool,
-    /// Where the service says that the next page begins.
     next: Option<Cursor>,
 }
 
 impl Page {
-    /// Where the listing continues after this page, which began at `at`. `None` if that is unknown or no further on.
+    /// The cursor after this page, which started at `at`. `None` if it is unknown or has not advanced.
     fn continuation(&self, at: &Cursor) -> Option<Cursor> {
         let keys =
             self.objects.iter().filter_map(Object::key).chain(self.folders.iter().filter_map(CommonPrefix::prefix));

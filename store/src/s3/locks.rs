@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 const MAX_VERSIONS: usize = 1_000_000;
 /// The error codes of AWS and Ceph for an object without retention in a bucket with Object Lock.
 const NO_RETENTION: [&str; 2] = ["NoSuchObjectLockConfiguration", "ObjectLockConfigurationNotFoundError"];
-/// A refusal is put down to a retention that ended up to this long ago by this host's clock.
+/// Allowed clock skew: a rejected delete is attributed to a retention that expired at most this long ago.
 const CLOCK_SKEW_MS: u64 = 60_000;
 
 /// The version ids of one key.
@@ -116,7 +116,7 @@ impl Inner {
         Ok(kept.into_iter().map(u64::from).sum())
     }
 
-    /// Lists to the end before anything is deleted, because a page's marker must name a version that still exists.
+    /// Lists all versions before anything is deleted, because a page marker must name a version that still exists.
     async fn histories(&self, key: &str, recursive: bool) -> Result<BTreeMap<String, History>> {
         let is_meant = |found: &str| {
             found.strip_prefix(key).is_some_and(|rest| rest.is_empty() || (recursive && rest.starts_with('/')))
@@ -155,7 +155,8 @@ impl Inner {
         }
     }
 
-    /// True if a locked version was kept. Oldest first and markers last, so that no old version becomes current again.
+    /// Deletes a key's versions, oldest first and markers last, so that no old version becomes current again. Returns
+    /// true if a locked version was kept.
     async fn purge_key(&self, key: String, history: History) -> Result<bool> {
         for id in history.versions.into_iter().rev().chain(history.markers) {
             match self.delete_version(&key, &id).await {

@@ -1,9 +1,9 @@
-//! Bytes of a request on their way, and whether they move.
+//! Detects stalled uploads by tracking the progress of a request body.
 //!
-//! Many parts of many backends may share a slow line, so no part is given up for the time it takes, only when none of its
-//! bytes has moved for a while. The SDK sees a body that is in memory as one piece, which is gone at once. Here the
-//! connection gets it in small pieces, once it is signed, and each tells when the connection has let go of it. What the
-//! system itself holds of a connection, less than it sends in a few round trips, leaves unseen.
+//! Many uploads may share a slow link, so a request fails only when its bytes stop moving, not when it takes long. The
+//! SDK hands over an in-memory body as one piece, which shows no progress. Here the signed body is replaced with small
+//! pieces, each of which records progress when the connection drops it. Bytes in the kernel's socket buffer, a few
+//! round trips' worth, are not tracked.
 
 use super::failure::{Failure, Request};
 use super::{ANSWER_WITHIN, HttpResponse};
@@ -21,20 +21,20 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// Bytes handed to the connection at once.
+/// Bytes passed to the connection at a time.
 const PIECE_BYTES: usize = 64 << 10;
-/// A body of so many bytes is given the whole limit to move in, a shorter one less: small objects are as quick to fail as a
-/// request without any bytes.
+/// Bodies of at least this size get the full stall timeout. Smaller ones get proportionally less, so they fail about as
+/// fast as requests without a body.
 const WHOLE_LIMIT_BYTES: usize = 1 << 20;
 
-/// The body of one request.
+/// An interceptor that tracks the progress of one request's body.
 #[derive(Clone)]
 pub(super) struct Moving {
     bytes: Bytes,
     pulse: Arc<Pulse>,
 }
 
-/// The SDK may log it.
+/// Omits the bytes, because the SDK may log interceptors.
 impl fmt::Debug for Moving {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Moving").field("bytes", &self.bytes.len()).finish_non_exhaustive()
@@ -42,12 +42,12 @@ impl fmt::Debug for Moving {
 }
 
 impl Moving {
-    /// `bytes`, which the request has as its body.
+    /// Tracks `bytes`, which must be the request's body.
     pub(super) fn new(bytes: &Bytes) -> Moving {
         Moving { bytes: bytes.clone(), pulse: Arc::new(Pulse::new()) }
     }
 
-    /// Wait for the answer to the request, as long as its bytes move; `stall` is how long a large body may stand still.
+    /// Waits for the response for as long as the body makes progress. `stall` is the stall timeout for a large body.
     pub(super) async fn answered<T, E>(
         &self,
         request: &Request,
@@ -66,7 +66,7 @@ impl Moving {
     }
 }
 
-/// How long nothing may move of a request with so many bytes, its answer included.
+/// Stall timeout for a request with a body of `bytes`, including the wait for its response.
 pub(super) fn standstill(bytes: usize, stall: Duration) -> Duration {
     let part = bytes.min(WHOLE_LIMIT_BYTES) as f64 / WHOLE_LIMIT_BYTES as f64;
     ANSWER_WITHIN.min(stall) + stall.mul_f64(part)
@@ -91,7 +91,6 @@ impl Intercept for Moving {
     }
 }
 
-/// What the connection has not asked for yet.
 struct Pieces {
     rest: Bytes,
     pulse: Arc<Pulse>,
@@ -116,7 +115,7 @@ impl Body for Pieces {
     }
 }
 
-/// Bytes that tell when the connection has let go of them.
+/// A buffer that records progress when it is dropped.
 struct Piece {
     bytes: Bytes,
     pulse: Arc<Pulse>,

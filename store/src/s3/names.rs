@@ -148,7 +148,7 @@ const IGNORED: &[&str] = &[
     "retry.limit",
     "threads.max",
 ];
-/// The same, for names that Doris writes without a prefix.
+/// Ignored properties that Doris writes without a prefix.
 const IGNORED_NAMES: &[&str] = &["force_parsing_by_standard_uri", "s3_validity_check"];
 
 impl Property {
@@ -197,7 +197,7 @@ mod tests {
         }
     }
 
-    /// Masking and encryption at rest both go by `is_secret_key`.
+    /// Masking and encryption at rest both depend on `is_secret_key`.
     #[test]
     fn every_spelling_of_a_credential_is_secret() {
         for name in [ACCESS_KEY, SECRET_KEY, TOKEN].into_iter().flat_map(spellings) {

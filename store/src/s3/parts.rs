@@ -1,51 +1,49 @@
-//! How large the parts of an upload are: pure arithmetic on S3's limits and the memory there is.
+//! Chooses multipart upload part sizes from S3's limits and the available memory. No I/O.
 //!
-//! S3 takes 5 MiB to 5 GiB in a part, 10,000 parts and 5 TiB in an object. Parts start small, so that small objects and
-//! many streams need little memory. An object whose length was announced goes by parts of one size; else they double now
-//! and then, so that 5 TiB fit. A part is held in memory until it is stored, so none is larger than half of the memory for
-//! parts: the other half is for other objects. What does not fit 10,000 of those is refused before it begins.
+//! S3 allows 5 MiB to 5 GiB per part, 10,000 parts and 5 TiB per object. Parts start small, so that small objects and
+//! many streams need little memory. With a length hint all parts have one size; without one the size doubles
+//! periodically, so that 5 TiB fit. A part stays in memory until it is stored, so none may exceed half the part budget;
+//! the other half is for other objects. An object that would need more than 10,000 such parts is rejected up front.
 
-/// The largest object.
+/// S3's maximum object size.
 pub(super) const LARGEST_OBJECT: u64 = 5 << 40;
-/// The smallest part, and the largest object stored by a single request.
+/// The minimum part size, and the largest object stored by a single request.
 pub(super) const SMALLEST: usize = 8 << 20;
-/// Largest part; what S3 takes is more than anybody should buffer.
+/// The maximum part size. S3's own limit of 5 GiB is too much to buffer.
 const LARGEST: usize = 1 << 30;
 pub(super) const MOST_PARTS: u64 = 10_000;
 const DOUBLE_EVERY: u32 = 640;
 pub(super) const MIB: u64 = 1 << 20;
 
-/// The sizes of the parts of one object.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizes {
-    /// Bytes the object is expected to have; 0: not known.
+    /// The object's length hint; 0 if unknown.
     announced: u64,
-    /// The first parts of an object that was not announced.
+    /// The initial part size for an object without a length hint.
     smallest: usize,
-    /// There is no memory for more.
+    /// The largest part size that the memory budget allows.
     largest: usize,
 }
 
 impl Sizes {
-    /// For an object that is expected to have `hint` bytes. The first parts have `smallest`, usually [`SMALLEST`]; there are
-    /// `memory` bytes for the parts of all objects.
+    /// Part sizes for an object of about `hint` bytes. `smallest` is the initial size, usually [`MIN_PART_BYTES`], and
+    /// `memory` is the part budget shared by all objects.
     pub(super) fn new(hint: Option<u64>, smallest: usize, memory: u64) -> Sizes {
         let half = usize::try_from(memory / 2).unwrap_or(LARGEST);
         Sizes { announced: hint.unwrap_or(0), smallest, largest: half.min(LARGEST).max(smallest) }
     }
 
-    /// The largest part.
     pub(super) fn largest(&self) -> usize {
         self.largest
     }
 
-    /// How large the parts would have to be, if that is more than there is memory for.
+    /// The part size that the object needs, if that exceeds what the memory budget allows.
     pub(super) fn lacking(&self) -> Option<u64> {
         let needed = self.announced.div_ceil(MOST_PARTS);
         (needed > self.largest as u64).then_some(needed)
     }
 
-    /// Bytes of part `number`, from 1.
+    /// The size of part `number`, counted from 1.
     pub(super) fn of(&self, number: u32) -> usize {
         // A tenth more than needed, because a hint may be a little short.
         let needed = self.announced.div_ceil(MOST_PARTS * 9 / 10).next_multiple_of(MIB);
@@ -93,7 +91,7 @@ mod tests {
         let largest = sizes(Some(LARGEST_OBJECT));
         let all: u64 = (1..=MOST_PARTS as u32).map(|number| largest.of(number) as u64).sum();
         assert!(all >= LARGEST_OBJECT && largest.of(1) < 600 << 20, "{all}");
-        // They stay as they are up to the length that was announced, and grow when there is more.
+        // The size stays constant up to the hinted length, and grows beyond it.
         let announced = sizes(Some(70 << 30));
         assert_eq!([1, 641, 8_960].map(|number| announced.of(number)), [SMALLEST; 3]);
         assert_eq!(announced.of(8_961), LARGEST);
@@ -110,7 +108,7 @@ mod tests {
         }
         let all: u64 = (1..=MOST_PARTS as u32).map(|number| of(most).of(number) as u64).sum();
         assert_eq!(all, most);
-        // Less than two of the smallest parts still let one pass.
+        // A budget below two minimum parts still allows one minimum part.
         assert_eq!(Sizes::new(None, SMALLEST, 1 << 20).of(9_999), SMALLEST);
     }
 }

@@ -10,23 +10,23 @@ use coffer_proto::v1::StorageSpec;
 use coffer_stdx::secret::Secret;
 use coffer_stdx::{Error, Result};
 
-/// What servers other than Amazon's accept as any region.
+/// The default region for non-AWS services, which accept it as a wildcard.
 const ANY_REGION: &str = "us-east-1";
-/// Where a region comes from when no property names it, as in every tool of Amazon's.
+/// Environment variables that supply the region when no property does, as in the AWS tools.
 const REGION_VARIABLES: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
-/// Longest bucket name; what S3 takes.
+/// S3's maximum bucket name length.
 const MAX_BUCKET_BYTES: usize = 63;
 
-/// How to reach a bucket, and where in it.
+/// The connection settings, bucket and key prefix of a location.
 #[derive(Debug, Clone)]
 pub(super) struct Settings {
     pub(super) bucket: String,
-    /// Without slashes at its ends; empty for the whole bucket.
+    /// The key prefix, without leading or trailing slashes; empty for the whole bucket.
     pub(super) prefix: String,
-    /// With its scheme; none for Amazon's own.
+    /// The endpoint URL including its scheme; `None` for AWS.
     pub(super) endpoint: Option<String>,
     pub(super) region: String,
-    /// None: from the surroundings of the process.
+    /// Static keys; `None` uses the default credential chain.
     pub(super) login: Option<Login>,
     pub(super) role: Option<Role>,
     pub(super) path_style: bool,
@@ -49,13 +49,12 @@ pub(super) struct Login {
     pub(super) token: Option<Secret>,
 }
 
-/// A role to assume through STS.
 #[derive(Debug, Clone)]
 pub(super) struct Role {
     pub(super) arn: String,
     pub(super) external_id: Option<String>,
     pub(super) session_name: String,
-    /// `None` leaves the choice to the SDK.
+    /// The STS endpoint; `None` leaves the choice to the SDK.
     pub(super) sts_endpoint: Option<String>,
     pub(super) sts_region: String,
 }
@@ -106,7 +105,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Whether this is Amazon's own service, which knows every checksum; others refuse some forms of them.
+    /// Whether the endpoint is AWS, which supports every checksum form. Other services reject some.
     pub(super) fn is_amazon(&self) -> bool {
         self.endpoint.as_deref().is_none_or(|endpoint| {
             let host = host_of(endpoint);
@@ -114,18 +113,18 @@ impl Settings {
         })
     }
 
-    /// Whether the wire is encrypted, and with that the bytes of a body are guarded.
+    /// Whether the connection uses TLS, which also protects the integrity of bodies.
     pub(super) fn is_encrypted(&self) -> bool {
         self.endpoint.as_deref().is_none_or(|endpoint| endpoint.starts_with("https://"))
     }
 
-    /// For error texts.
+    /// The endpoint's name for error messages.
     pub(super) fn endpoint_name(&self) -> String {
         self.endpoint.clone().unwrap_or_else(|| format!("S3 in {}", self.region))
     }
 }
 
-/// `None` means AWS, which the schemes of other providers never fall back to.
+/// The endpoint URL, or `None` for AWS. The schemes of other providers never fall back to AWS.
 fn endpoint(spec: &StorageSpec, scheme: &str) -> Result<Option<String>> {
     let (ssl, region) = (flag(spec, names::SSL)?, find(spec, names::REGION)?);
     match find(spec, names::ENDPOINT)?.or_else(|| schemes::default_host(scheme, region.as_deref())) {
@@ -235,7 +234,7 @@ fn refuse_unknown(spec: &StorageSpec) -> Result<()> {
     )))
 }
 
-/// The value of a property under any of its names; the same one twice with different values is refused.
+/// Looks up a property under any of its names. Fails if two names give different values.
 fn find(spec: &StorageSpec, property: Property) -> Result<Option<String>> {
     let mut found: Option<&str> = None;
     for (key, value) in &spec.properties {
@@ -243,7 +242,7 @@ fn find(spec: &StorageSpec, property: Property) -> Result<Option<String>> {
         if !property.is_named(key) || value.is_empty() {
             continue;
         }
-        // Most of them go into headers.
+        // Most values end up in HTTP headers.
         if value.contains(char::is_control) {
             return Err(Error::invalid(format!("property {key} has a line break or another control character in it")));
         }
@@ -255,7 +254,7 @@ fn find(spec: &StorageSpec, property: Property) -> Result<Option<String>> {
     Ok(found.map(str::to_owned))
 }
 
-/// An endpoint in full. BOS speaks S3 on hosts of its own, `s3.<region>.bcebos.com`.
+/// Completes an endpoint to a full URL. BOS serves its S3 API on separate hosts, `s3.<region>.bcebos.com`.
 fn with_scheme(property: Property, endpoint: &str, ssl: Option<bool>) -> Result<String> {
     let given = endpoint.trim_end_matches('/');
     let unwritten = if ssl == Some(false) { "http" } else { "https" };

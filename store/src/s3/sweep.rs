@@ -1,7 +1,7 @@
-//! Uploads that nobody will complete: their parts cost money and no listing of objects shows them.
+//! Aborts abandoned multipart uploads, whose parts cost money and do not appear in object listings.
 //!
-//! A crash in the middle of a put leaves one. The first put in parts that a store ends well looks for those that began long
-//! before, below the location, and aborts them; whatever goes wrong there is no matter of the put.
+//! A crash during a put leaves one behind. A store's first successful multipart put starts a sweep of old uploads below
+//! the location. Sweep errors never affect the put.
 
 use super::{ANSWER_WITHIN, Inner, S3Store, answered};
 use coffer_stdx::Result;
@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-/// An upload that began so long ago has no process any more. A put of the largest object there is may take days.
+/// Age at which an upload counts as abandoned. The largest puts may take days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Pages looked at in one sweep.
 const MOST_PAGES: usize = 100;
 
 impl Inner {
-    /// Sweep in the background, once in the life of this store.
+    /// Starts a background sweep, at most once per store.
     pub(super) fn sweep_once(self: &Arc<Self>, key: &str) {
         let Some(folder) = self.own_folder(key) else { return };
         if self.swept.swap(true, Ordering::Relaxed) {
@@ -31,7 +30,8 @@ impl Inner {
         });
     }
 
-    /// The location, or in a bucket that has no prefix the folder of the key: what else is in the bucket is not ours.
+    /// The folder to sweep: the location's prefix or, without one, the key's top-level folder. The rest of the bucket
+    /// is not ours.
     fn own_folder(&self, key: &str) -> Option<String> {
         match self.settings.prefix.as_str() {
             "" => key.split_once('/').map(|(folder, _)| format!("{folder}/")),
@@ -39,7 +39,7 @@ impl Inner {
         }
     }
 
-    /// Abort uploads below `folder` that began more than `older` ago; how many those were.
+    /// Aborts the uploads below `folder` that started more than `older` ago. Returns their number.
     pub(super) async fn sweep(&self, folder: &str, older: Duration) -> Result<u64> {
         let before = SystemTime::now().checked_sub(older).unwrap_or(SystemTime::UNIX_EPOCH);
         let (mut aborted, mut at) = (0, (None, None));

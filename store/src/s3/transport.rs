@@ -52,8 +52,8 @@ impl HttpConnector for CredentialConnector {
     }
 }
 
-/// Names of hosts as everybody resolves them, and every `bucket.localhost` as this host, whatever its name service says
-/// (RFC 6761): a server on this host can then be asked with the bucket in the host.
+/// Uses the system resolver, but always resolves `*.localhost` to loopback (RFC 6761), so that virtual-hosted
+/// addressing works with a local server.
 #[derive(Debug, Clone, Copy)]
 struct Names;
 

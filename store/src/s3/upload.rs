@@ -1,15 +1,14 @@
-//! One put: a single request when the body fits one part, else parts in parallel and their completion.
+//! Uploads one object: a single request if the body fits in one part, otherwise a parallel multipart upload.
 //!
-//! Memory: that for the part being cut is taken before the body is asked for its first byte and kept to the end. Parts go
-//! on their way beside it as long as there is memory to spare; else the put waits for parts of its own, and at last stores
-//! one at a time. Parts grow only when there is memory for it, and when there are bytes for them. So a put that has begun
-//! never waits for another one: were it to wait, its unread bytes would fill the connection that the other one needs.
+//! Memory for the part being filled is reserved before the body is first polled, and held to the end. Further parts are
+//! sent concurrently while spare memory exists; otherwise the put waits for its own parts, down to one at a time. The
+//! part size grows only when both memory and data are available. So a started put never waits for another put, which
+//! could deadlock: its unread bytes would fill a connection that the other put needs.
 //!
-//! Bytes that the service finds changed on the way are sent again. What may be stored although its answer got lost has a
-//! mark of its put in its metadata, by which the next try knows it.
+//! Bytes that the service reports as corrupted in transit are resent. Each put stores a unique id in the object's
+//! metadata, so that a retry can recognise its own object after a lost response.
 //!
-//! Crash or failure: until the completion is answered nothing is visible. Whoever drops an upload that has begun and has
-//! not ended sends the abort behind it.
+//! Nothing is visible until the upload completes. Dropping an unfinished upload aborts it in the background.
 
 use super::cut::{Cut, Room};
 use super::dialect::{Headers, Write};
@@ -34,22 +33,21 @@ use std::time::Duration;
 use tokio::task::{JoinError, JoinSet};
 use uuid::Uuid;
 
-/// Parts under way for one object.
+/// Maximum concurrent part uploads per object.
 const PARTS_UNDER_WAY: usize = 4;
-/// A put that announces less takes this much memory all the same.
+/// Minimum memory reserved for a put, however small its length hint.
 const LEAST_BYTES: u64 = 64 << 10;
-/// Puts of so few bytes are as quick to fail as a request without any. More are given too much time over a silent line for
-/// a second try within [`GIVE_UP_AFTER`].
+/// Puts up to this size use the retry policy of small requests. Larger ones have a stall timeout too long for a second
+/// attempt within [`RETRY_DEADLINE`].
 const FEW_BYTES: usize = 8 << 10;
-/// A part may have this part of the memory of a broker: half of what that has for parts, which is half of all.
+/// A broker's memory budget must be this many times the part size: half the budget is for parts, and one part may use
+/// half of that.
 const PART_OF_BROKER: u64 = 4;
-/// The name of the mark in an object's metadata.
+/// The object metadata key that holds the put's unique id.
 const MARK: &str = "coffer-put";
 
-/// Parts being stored.
 type Parts = JoinSet<Result<CompletedPart>>;
 
-/// A put under way.
 pub(super) struct Upload {
     inner: Arc<Inner>,
     path: String,
@@ -57,7 +55,7 @@ pub(super) struct Upload {
     options: PutOptions,
     class: Option<StorageClass>,
     sizes: Sizes,
-    /// No other put has it.
+    /// This put's unique id, stored in the object's metadata.
     mark: String,
 }
 
@@ -82,7 +80,7 @@ impl Upload {
         let mut cut = Cut::new(body);
         let first = cut.part(size, expected).await?;
         if first.len() > expected {
-            // A body that is longer than announced must not wait now; what it takes beyond is a part at most.
+            // A body longer than its hint must not wait for memory here. It overshoots by at most one part.
             room.grow(&self.inner.parts, size);
         }
         let bytes = if first.len() < size {
@@ -95,7 +93,7 @@ impl Upload {
         Ok(ObjectInfo { path: self.path.clone(), bytes, modified_ms: now_ms() })
     }
 
-    /// Refuse what would not fit in the end.
+    /// Rejects an object whose length hint exceeds the S3 limit or the memory budget.
     fn check_length(&self) -> Result<()> {
         let bytes = self.options.length_hint.unwrap_or(0);
         if bytes > LARGEST_OBJECT {
@@ -163,7 +161,7 @@ impl Upload {
         outcome
     }
 
-    /// Complete what was sent, or abort.
+    /// Completes the multipart upload if all parts were sent, and aborts it on any error.
     async fn finish(&self, mut begun: Begun, sent: Result<(Vec<CompletedPart>, u64)>) -> Result<u64> {
         let outcome = match sent {
             Ok((parts, bytes)) => self.complete(&begun.id, parts).await.map(|()| bytes),
@@ -194,7 +192,7 @@ impl Upload {
         Ok(Begun { inner: Arc::clone(&self.inner), key: self.key.clone(), id, ended: false })
     }
 
-    /// Send every part; the answer is the parts in order and the bytes in them.
+    /// Uploads all parts. Returns them in order, with their total size.
     async fn send(
         &self,
         id: &str,
@@ -232,7 +230,7 @@ impl Upload {
         Ok((stored, bytes))
     }
 
-    /// The size of the next part: as large as it is to be when there is memory for that, else as large as fits.
+    /// The size of the next part: the planned size if memory allows, otherwise the size already reserved.
     async fn grown(
         &self,
         number: u32,
@@ -248,7 +246,8 @@ impl Upload {
         Ok(wanted)
     }
 
-    /// Memory for a part beside the one being cut; none when others have it all and no part of ours is under way.
+    /// Reserves memory for one more part in flight, waiting only for our own parts. `None` if no memory is free and
+    /// none of ours is in flight.
     async fn spare(
         &self,
         bytes: usize,
@@ -279,7 +278,7 @@ impl Upload {
             };
             let answer = S3Store::PATIENT.run(attempt).await.map_err(parts_gone)?;
             let completed = CompletedPart::builder().part_number(number).set_e_tag(answer.e_tag);
-            // Amazon's wants the checksum that the SDK sent with the part.
+            // AWS requires the completion to repeat each part's checksum.
             Ok(completed.set_checksum_crc32(answer.checksum_crc32).build())
         }
     }
@@ -298,7 +297,7 @@ impl Upload {
             let answer = self.inner.dialect.send(Write::Completion { create_new: self.options.create_new }, send).await;
             let again = tried.swap(true, Ordering::Relaxed);
             match answer {
-                // A completion whose answer got lost, tried again, finds the upload gone and the object there.
+                // After a lost response, the retried completion finds the upload gone and the object present.
                 Err(failure) if failure.code == "NoSuchUpload" => self.is_there(failure).await,
                 Err(failure) if again && failure.error.kind() == ErrorKind::AlreadyExists => {
                     self.is_there(failure).await
@@ -309,7 +308,7 @@ impl Upload {
         S3Store::PATIENT.run(attempt).await.map_err(parts_gone)
     }
 
-    /// Whether the object there is that of this put, stored by a try whose answer got lost; else the failure stands.
+    /// Succeeds if an earlier attempt, whose response was lost, stored the object. Otherwise returns `failure`.
     async fn is_there(&self, failure: Failure) -> Result<()> {
         let look = || async { Ok(self.inner.look(&self.key).await?) };
         match S3Store::RETRY.run_within(GIVE_UP_AFTER, look).await {
@@ -320,7 +319,7 @@ impl Upload {
     }
 }
 
-/// How often a request with so many bytes is tried, and within what time.
+/// The retry policy and deadline for a request with a body of `bytes`.
 fn patience(bytes: usize) -> (Policy, Duration) {
     match bytes <= FEW_BYTES {
         true => (S3Store::RETRY, GIVE_UP_AFTER),
@@ -328,8 +327,7 @@ fn patience(bytes: usize) -> (Policy, Duration) {
     }
 }
 
-/// Parts that are gone were removed by somebody else, a rule of the bucket for instance: it is nothing that the caller
-/// lacks, and another put may succeed.
+/// Makes `NotFound` transient: something else, such as a lifecycle rule, removed the parts, and a new put may succeed.
 fn parts_gone(error: Error) -> Error {
     match error.kind() {
         ErrorKind::NotFound => Error::unavailable(error.message()),
@@ -337,14 +335,14 @@ fn parts_gone(error: Error) -> Error {
     }
 }
 
-/// Wait for one part; false when none is under way.
+/// Waits for one part upload to finish. Returns false if none is in flight.
 async fn collect(under_way: &mut Parts, stored: &mut Vec<CompletedPart>) -> Result<bool> {
     let Some(done) = under_way.join_next().await else { return Ok(false) };
     stored.push(ended(done)?);
     Ok(true)
 }
 
-/// Wait for more of the body, unless a part that is under way fails meanwhile: a body may be slow, and all of it in vain.
+/// Waits for more of the body, but fails as soon as a part upload does, since the body may be slow.
 async fn meanwhile<T>(
     more: impl Future<Output = Result<T>>,
     under_way: &mut Parts,
@@ -364,7 +362,7 @@ fn ended(done: Result<Result<CompletedPart>, JoinError>) -> Result<CompletedPart
     done.unwrap_or_else(|error| Err(Error::bug(format!("a part's upload ended early: {error}"))))
 }
 
-/// An upload that the service knows of and that must be completed or aborted.
+/// A started multipart upload, which must be completed or aborted.
 struct Begun {
     inner: Arc<Inner>,
     key: String,
@@ -415,7 +413,7 @@ impl Inner {
         moving.answered(&request, self.scale.stall, sent).await
     }
 
-    /// Abort an upload; fine when it is gone.
+    /// Aborts a multipart upload. Succeeds if it no longer exists.
     pub(super) async fn abort(&self, key: &str, id: &str) -> Result<()> {
         let request = self.request("abort the put of", key);
         let attempt = || async {
@@ -430,7 +428,7 @@ impl Inner {
     }
 }
 
-/// What was garbled on the way may be sent again; the service kept none of it.
+/// Makes a checksum mismatch transient: the service stored nothing, so the bytes can be resent.
 fn sent_again(failure: Failure) -> Error {
     match failure.error.kind() {
         ErrorKind::Corrupt => Error::unavailable(failure.error.message()),
@@ -449,7 +447,7 @@ mod tests {
         for bytes in [0, 1, FEW_BYTES, FEW_BYTES + 1, 16 << 10, 300 << 10, 1 << 20, 8 << 20] {
             let (policy, limit) = patience(bytes);
             let two = standstill(bytes, STALL) * 2 + policy.ceiling(2);
-            // Half a second for all that is not waiting.
+            // Allow half a second for work other than waiting.
             assert!(
                 policy.attempts > 1 && two + Duration::from_millis(500) < limit,
                 "{bytes} bytes: {two:?}, {limit:?}"

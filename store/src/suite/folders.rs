@@ -1,4 +1,4 @@
-//! Names: odd ones, listings, renames, removals, and what is not there.
+//! Contract cases for unusual names, listings, renames, deletes and missing objects.
 
 use super::place::{ANY, Place, ensure, expect_kind, same};
 use crate::{Child, body};
@@ -70,7 +70,7 @@ pub(super) async fn children(place: Place) -> Result<()> {
     Ok(())
 }
 
-/// The entries of a folder, folders with a slash at their end.
+/// Lists a folder's entries, marking subfolders with a trailing slash.
 pub(super) async fn entries(place: &Place, below: &str) -> Result<Vec<String>> {
     let entries: Vec<Child> = place.store.children(&place.path(below)).await?.try_collect().await?;
     let inside = format!("{}/", place.folder);

@@ -1,4 +1,4 @@
-//! Much of it: many names, one big object, many streams.
+//! Contract cases under load: many objects, one big object, many concurrent streams.
 
 use super::folders::entries;
 use super::place::{ANY, NEW, Place, ensure, pattern, same, uneven};
@@ -12,15 +12,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Puts under way at once while many names are made.
+/// Concurrent puts while creating many objects.
 const AT_ONCE: usize = 64;
-/// Who wants to create the same object.
+/// Number of writers that race to create the same object.
 const RIVALS: usize = 16;
-/// Folders the names are in.
 const FOLDERS: usize = 7;
-/// The big object is made of such blocks, each of which begins with its number.
+/// Block size of the big object. Each block starts with its own number.
 const BLOCK: u64 = 1 << 20;
-/// Bytes of one of many streams.
 const STREAM_BYTES: usize = 300_000;
 
 pub(super) async fn long_listing(place: Place) -> Result<()> {
@@ -42,7 +40,7 @@ pub(super) async fn long_listing(place: Place) -> Result<()> {
     place.expect_names("", &[]).await
 }
 
-/// Bytes of the big object, made when they are wanted.
+/// Generates the big object's bytes on demand.
 struct Big {
     base: Bytes,
     length: u64,
@@ -73,13 +71,13 @@ impl Big {
     }
 }
 
-/// One object of many parts, written and checked without ever holding it.
+/// Writes and verifies a multipart object without holding it in memory.
 pub(super) async fn big(place: Place) -> Result<()> {
     let length = place.sizes.big;
     let big = Arc::new(Big::new(length));
     let blocks = Arc::clone(&big);
     let body = stream::iter((0..length.div_ceil(BLOCK)).map(move |number| Ok(blocks.block(number)))).boxed();
-    // No hint: the length of a pack is not known either when it begins.
+    // No length hint, so the store must size its parts without one.
     let put = place.store.put(&place.path("big"), body, ANY).await?;
     let stat = place.store.stat(&place.path("big")).await?;
     ensure(put.bytes == length && stat.bytes == length, || format!("{length} bytes became {put:?} and {stat:?}"))?;
@@ -121,7 +119,7 @@ pub(super) async fn at_once(place: Place) -> Result<()> {
     contest(&place).await
 }
 
-/// Of many that create the same object at once, one does.
+/// Exactly one of many concurrent `create_new` puts of an object succeeds.
 async fn contest(place: &Place) -> Result<()> {
     let contested = |at: usize| {
         let (store, path) = (Arc::clone(&place.store), place.path("contested"));

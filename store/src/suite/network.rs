@@ -1,7 +1,7 @@
-//! A bad network: connections that break or fall silent in the middle of a write or a read, answers that get lost, and bytes
-//! that change on the way.
+//! Contract cases for network faults: connections that break or stall during a write or read, lost responses, and
+//! corrupted bytes.
 //!
-//! What a store can make good itself it may; what it cannot must be an error, and never a wrong or partial object.
+//! A store may recover on its own or return an error, but must never produce a wrong or partial object.
 
 use super::place::{ANY, LARGE, NEW, Place, broken, ensure, pattern, same, uneven};
 use super::wire::{Harm, Way, Wire};
@@ -13,12 +13,12 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// In the middle of a large object, and of its second part where it has parts.
+/// Fault offsets: in the middle of a large object, and inside its second part if it has parts.
 const MIDDLE: [u64; 2] = [3 << 20, (8 << 20) + 100_000];
 
-/// Answers to the end of a put are lost after so many bytes: some in their middle, some later ones than the first.
+/// Offsets at which a put's final responses are cut: some inside the first response, some in later ones.
 const ANSWERS: [u64; 8] = [0, 40, 90, 180, 300, 500, 800, 1_200];
-/// A store that waits longer for a connection that fell silent hangs.
+/// A store that waits longer than this on a stalled connection counts as hung.
 const SILENCE: Duration = Duration::from_secs(180);
 
 type Case = fn(Place, Arc<Wire>) -> BoxFuture<'static, Result<()>>;
@@ -32,7 +32,7 @@ pub(super) const CASES: [(&str, Case); 6] = [
     ("lost_answer", |place, wire| Box::pin(lost_answer(place, wire))),
 ];
 
-/// These take as long as the store waits for bytes that stand still.
+/// Cases with stalled connections. Each takes as long as the store's stall timeout.
 pub(super) const SILENT: [(&str, Case); 2] = [
     ("silent_write", |place, wire| Box::pin(silent(hurt_write(place, wire, Harm::Silence)))),
     ("silent_read", |place, wire| Box::pin(silent(silent_read(place, wire)))),
@@ -45,7 +45,7 @@ async fn silent(case: impl Future<Output = Result<()>>) -> Result<()> {
 
 async fn hurt_write(place: Place, wire: Arc<Wire>, harm: Harm) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
-    // To find out that nobody answers takes a while.
+    // Use fewer rounds for faults that the store detects only by timeout.
     let times = match harm {
         Harm::Cut | Harm::Garble => 4,
         Harm::Down => 2,
@@ -85,7 +85,7 @@ async fn cut_read(place: Place, wire: Arc<Wire>) -> Result<()> {
     Ok(())
 }
 
-/// Taken up again over another connection, or given up.
+/// A stalled read must resume on another connection or fail.
 async fn silent_read(place: Place, wire: Arc<Wire>) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
     place.put("a", bytes.clone()).await?;
@@ -99,8 +99,7 @@ async fn silent_read(place: Place, wire: Arc<Wire>) -> Result<()> {
     }
 }
 
-/// Whoever does not hear that a put was carried out may try again, or say that he does not know; he must not take his own
-/// object for somebody else's.
+/// After a lost response, a put may retry or fail transiently, but must not mistake its own object for another's.
 async fn lost_answer(place: Place, wire: Arc<Wire>) -> Result<()> {
     for (length, options) in [(1_000, NEW), (1_000, ANY), (LARGE, NEW), (LARGE, ANY)] {
         let bytes = Bytes::from(pattern(length));
@@ -108,7 +107,7 @@ async fn lost_answer(place: Place, wire: Arc<Wire>) -> Result<()> {
         let every = if length == LARGE { 3 } else { 1 };
         for after in ANSWERS.into_iter().step_by(every) {
             let armed = Arc::clone(&wire);
-            // Polled when the store has all bytes.
+            // Runs once the store has read the whole body.
             let end = async move {
                 armed.arm(Way::Down, after, Harm::Cut);
                 stream::empty()
@@ -157,7 +156,7 @@ async fn dead_read(place: Place, wire: Arc<Wire>) -> Result<()> {
     }
 }
 
-/// Where the store checks what it reads, a changed byte is an error or made good, never an answer.
+/// A store that verifies reads must fail or recover on a corrupted byte, and never return it.
 pub(super) async fn garbled_read(place: Place, wire: Arc<Wire>) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
     place.put("a", bytes.clone()).await?;

@@ -1,4 +1,4 @@
-//! Single objects: whole or not at all, whatever happens on the way.
+//! Contract cases for single objects: puts are atomic under any failure.
 
 use super::place::{ANY, LARGE, NEW, Place, broken, ensure, expect_kind, pattern, same, uneven};
 use crate::{ByteStream, PutOptions, Store, body};
@@ -17,13 +17,13 @@ pub(super) async fn put_and_get(place: Place) -> Result<()> {
     place.expect_names("a", &["a/b"]).await
 }
 
-/// A body that stops in the middle until it is told to go on.
+/// A body that pauses at offset `at`, signals that it got there, and waits for a signal to continue.
 fn halting(bytes: &Bytes, at: usize) -> (ByteStream, oneshot::Receiver<()>, oneshot::Sender<()>) {
     let (reached, halted) = oneshot::channel();
     let (go, gone) = oneshot::channel::<()>();
     let (first, rest) = (bytes.slice(..at), bytes.slice(at..));
     let middle = stream::once(async move {
-        // The waiting side may be gone; then nobody wants the rest either.
+        // Ignore a dropped receiver; the test no longer needs the body then.
         let _ = reached.send(());
         gone.await.map_err(|_| Error::cancelled("the test ended"))?;
         Ok(rest)
@@ -124,7 +124,7 @@ pub(super) async fn failing_body(place: Place) -> Result<()> {
     Ok(())
 }
 
-/// Calls that their caller gives up in the middle.
+/// Cancels puts and gets halfway through.
 pub(super) async fn cancelled(place: Place) -> Result<()> {
     let bytes = Bytes::from(pattern(LARGE));
     place.put("old", bytes.clone()).await?;
@@ -134,7 +134,7 @@ pub(super) async fn cancelled(place: Place) -> Result<()> {
         let put = tokio::spawn(async move { store.put(&path, body, ANY).await });
         halted.await.map_err(|_| broken(format!("the put of '{name}' ended before its body did")))?;
         put.abort();
-        // Only now may the body learn of it.
+        // Drop `go` only after the put has ended, so that the body does not fail first.
         let ended = put.await;
         drop(go);
         ensure(ended.is_err(), || format!("a put that was given up ended: {ended:?}"))?;
@@ -149,7 +149,7 @@ pub(super) async fn cancelled(place: Place) -> Result<()> {
     same(&place.get("old").await?, &bytes, "get after gets that were given up")
 }
 
-/// Somebody without permission: every call says so, and nothing happens.
+/// Without permission, every call fails with `Denied` and changes nothing.
 pub(super) async fn denied(place: Place, stranger: &Arc<dyn Store>, reads: bool) -> Result<()> {
     let (there, new) = (place.path("there"), place.path("new"));
     if reads {

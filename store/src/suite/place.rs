@@ -1,4 +1,4 @@
-//! Where a case of the suite works, and how it says what is wrong.
+//! The fixture and assertion helpers for contract cases.
 
 use super::Sizes;
 use crate::{ByteStream, ObjectInfo, PutOptions, Store, body, read_all};
@@ -9,16 +9,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Larger than any buffer on the way and no multiple of one.
+/// An object size larger than any buffer in the path, and not a multiple of any.
 pub(super) const LARGE: usize = (9 << 20) + 12_345;
 pub(super) const NEW: PutOptions = PutOptions { create_new: true, length_hint: None };
 pub(super) const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
 
-/// How long what was given up may take to go.
+/// Timeout for a cancelled put's data to be cleaned up.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// A store and the folder of one case.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     pub(super) store: Arc<dyn Store>,
@@ -41,7 +40,6 @@ impl Place {
         read_all(&*self.store, &self.path(name), u64::MAX).await
     }
 
-    /// The bytes of a range, however they come.
     pub(super) async fn range(&self, name: &str, range: std::ops::Range<u64>) -> Result<Vec<u8>> {
         let chunks: Vec<Bytes> = self.store.get(&self.path(name), Some(range)).await?.try_collect().await?;
         Ok(chunks.concat())
@@ -63,7 +61,7 @@ impl Place {
         ensure(found == wanted, || format!("listing '{below}' gave {found:?}, not {wanted:?}"))
     }
 
-    /// The same, but somebody may still be clearing away.
+    /// Like `expect_names`, but polls while background cleanup finishes.
     pub(super) async fn expect_names_soon(&self, names: &[&str]) -> Result<()> {
         let deadline = Instant::now() + GONE_WITHIN;
         loop {
@@ -95,7 +93,7 @@ pub(super) fn same(found: &[u8], wanted: &[u8], what: &str) -> Result<()> {
     ensure(found == wanted, || format!("{what}: {} bytes that differ from the {} stored", found.len(), wanted.len()))
 }
 
-/// Bytes without a short period.
+/// Pseudo-random bytes that do not repeat at short intervals.
 pub(super) fn pattern(length: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut bytes = Vec::with_capacity(length + 8);

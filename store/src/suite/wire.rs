@@ -1,8 +1,8 @@
-//! A TCP relay that hurts what passes through it when it is told to: the bad network of the tests.
+//! A fault-injecting TCP proxy for tests.
 //!
-//! It listens on a loopback port and passes everything on to a target. Harm is armed once: after so many bytes in one
-//! direction, over all connections, it breaks the connection, stops it without a word, or changes one byte. A wire that is
-//! down refuses everybody until it is healed.
+//! It listens on a loopback port and forwards to a target. An armed fault fires once, after a given number of bytes in
+//! one direction across all connections. It cuts the connection, stalls it, corrupts one byte, or takes the proxy down
+//! until it is healed.
 
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
@@ -13,10 +13,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-/// Bytes passed on at once.
 const CHUNK: usize = 64 << 10;
 
-/// A direction.
+/// A direction of traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Way {
     /// From the client to the server.
@@ -25,16 +24,16 @@ pub enum Way {
     Down,
 }
 
-/// What to do to the bytes.
+/// The fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Harm {
-    /// Break the connection that carries the byte; others, and new ones, work.
+    /// Cut the connection that carries the byte. Other and new connections keep working.
     Cut,
     /// Break all connections and refuse new ones until healed.
     Down,
-    /// Change the byte.
+    /// Corrupt the byte.
     Garble,
-    /// Pass nothing more in this direction of the connection, which stays open; others, and new ones, work.
+    /// Stop forwarding in this direction but keep the connection open. Other and new connections keep working.
     Silence,
 }
 
@@ -42,7 +41,7 @@ pub enum Harm {
 struct Armed {
     way: Way,
     harm: Harm,
-    // Bytes that still pass unharmed.
+    // Bytes to forward before the fault fires.
     left: u64,
 }
 
@@ -56,11 +55,11 @@ struct State {
 #[derive(Debug)]
 struct Shared {
     state: Mutex<State>,
-    // Counts up whenever all connections must end.
+    // Incremented to close all connections.
     broken: watch::Sender<u64>,
 }
 
-/// A relay in front of one server.
+/// A fault-injecting proxy in front of one server.
 #[derive(Debug)]
 pub struct Wire {
     address: String,
@@ -69,12 +68,12 @@ pub struct Wire {
 }
 
 impl Wire {
-    /// A relay to `target`, "host:port".
+    /// Starts a proxy to `target` ("host:port") on a free loopback port.
     pub async fn to(target: &str) -> Result<Wire> {
         Wire::between("127.0.0.1:0", target).await
     }
 
-    /// A relay that listens at an address of this host.
+    /// Starts a proxy to `target` that listens on `address`.
     pub async fn between(address: &str, target: &str) -> Result<Wire> {
         let listener = TcpListener::bind(address).await.context(|| format!("listen at {address} for the relay"))?;
         let address = listener.local_addr().context(|| "look at the relay's port")?.to_string();
@@ -90,24 +89,24 @@ impl Wire {
         Ok(Wire { address, shared, accepting: accepting.abort_handle() })
     }
 
-    /// Where it listens, "127.0.0.1:port".
+    /// The listening address, as "host:port".
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Do `harm` to the byte after the next `after` that go this way.
+    /// Arms `harm` to fire after `after` more bytes have passed in direction `way`.
     pub fn arm(&self, way: Way, after: u64, harm: Harm) {
         let mut state = self.shared.state();
         state.armed = Some(Armed { way, harm, left: after });
         state.harmed = 0;
     }
 
-    /// Whether what was armed has happened.
+    /// Whether the armed fault has fired.
     pub fn has_harmed(&self) -> bool {
         self.shared.state().harmed > 0
     }
 
-    /// Everything passes again.
+    /// Clears any armed fault and accepts connections again.
     pub fn heal(&self) {
         let mut state = self.shared.state();
         state.armed = None;
@@ -124,11 +123,11 @@ impl Drop for Wire {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        // Nothing panics inside.
+        // No code panics while holding the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Do what is armed to these bytes; how many of them still pass, and why none after them.
+    /// Applies the armed fault to `bytes`. If it stops the stream, returns (bytes still to forward, fault).
     fn pass(&self, way: Way, bytes: &mut [u8]) -> Option<(usize, Harm)> {
         let mut state = self.state();
         let armed = state.armed.as_mut().filter(|armed| armed.way == way)?;
@@ -153,7 +152,7 @@ impl Shared {
     }
 }
 
-/// One connection, until either side ends it or the wire breaks.
+/// Forwards one connection until either side closes it or a fault cuts it.
 async fn relay(client: TcpStream, target: String, shared: Arc<Shared>) -> Result<()> {
     let mut broken = shared.broken.subscribe();
     let server = TcpStream::connect(&target).await.context(|| format!("relay to {target}"))?;
@@ -168,7 +167,7 @@ async fn relay(client: TcpStream, target: String, shared: Arc<Shared>) -> Result
         )
     };
     tokio::select! {
-        // Dropping both sockets ends both sides, in the middle of whatever they were saying.
+        // Dropping the sockets closes both sides, even mid-message.
         outcome = both => outcome.map(|_| ()),
         _ = broken.changed() => Ok(()),
     }
@@ -185,7 +184,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Way, shared:
         to.write_all(&buffer[..harmed.map_or(read, |(passed, _)| passed)]).await.context(|| "relay")?;
         match harmed {
             None => {}
-            // Until the other direction ends.
+            // Stall until the other direction ends.
             Some((_, Harm::Silence)) => std::future::pending().await,
             Some(_) => return Err(Error::cancelled("the wire was cut")),
         }
@@ -196,7 +195,7 @@ async fn pump(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Way, shared:
 mod tests {
     use super::*;
 
-    /// A server that echoes, and a client of it through a wire.
+    /// Starts an echo server, and connects a client to it through a proxy.
     async fn echo() -> (Wire, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

@@ -1,13 +1,12 @@
-//! Which mount a path lies on, found without touching the path: whoever looks at a dead mount stands still.
+//! Finds the mount that contains a path without accessing the path, which would block on a dead mount.
 
 use std::path::{Path, PathBuf};
 
-/// Where the kernel lists the mounts that this process sees.
 const TABLE: &str = "/proc/self/mountinfo";
-/// How that list writes characters that would end a field.
+/// The escape sequences that mountinfo uses for separator characters.
 const ESCAPED: [(&str, &str); 4] = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
 
-/// The place of the mount that `path` lies on. None for the root file system, from where links may lead anywhere.
+/// The mount point that contains `path`. `None` for the root file system, whose symlinks may lead to any mount.
 pub(super) fn mount_of(path: &Path) -> Option<PathBuf> {
     let table = std::fs::read(TABLE).ok()?;
     deepest(&String::from_utf8_lossy(&table), path)

@@ -1,5 +1,5 @@
-//! A store in an HDFS behind a bad network. Each test has a cluster of its own and waits most of its time, so that they run
-//! beside all others; their names put them first.
+//! An HDFS store behind a faulty network. Each test has its own cluster and mostly waits, so these run in parallel with
+//! the rest. The module name makes them start first.
 
 use coffer_proto::v1::StorageSpec;
 use coffer_stdx::Result;
@@ -17,8 +17,8 @@ fn store(namenode: &str) -> Result<Arc<dyn Store>> {
     open(&StorageSpec { location, properties, ..StorageSpec::default() }, &LocalAccess::default())
 }
 
-/// The DataNode is reached by the name it announces, which leads to a relay. Its address is another one, which leads past
-/// the relay: that bytes are harmed proves that the name is used.
+/// The DataNode's host name leads to the proxy, while its IP address bypasses it. A fault that fires therefore proves
+/// that the name is used.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn between_here_and_the_datanode_costs_no_byte() -> Result<()> {
     let test = "store hdfs::a_bad_network::between_here_and_the_datanode_costs_no_byte";
@@ -28,7 +28,7 @@ async fn between_here_and_the_datanode_costs_no_byte() -> Result<()> {
     Suite::new(store(hdfs.fact("nn1"))?, "suite").only("large").wire(wire, true).silence().run().await
 }
 
-/// It may carry something out and not be heard: a rename above all.
+/// The NameNode may apply a call, especially a rename, whose response is then lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn between_here_and_the_namenode_loses_answers_and_no_object() -> Result<()> {
     let test = "store hdfs::a_bad_network::between_here_and_the_namenode_loses_answers_and_no_object";

@@ -1,4 +1,4 @@
-//! A DataNode is lost, and the NameNode goes on naming it: for ten minutes with Hadoop's own settings.
+//! A DataNode dies but the NameNode keeps listing it, which lasts ten minutes with Hadoop's defaults.
 
 use super::*;
 
@@ -16,7 +16,7 @@ async fn statements_read_and_files_of_many_blocks_are_written() -> Result<()> {
     let location = format!("hdfs://{}/r", hdfs.fact("nn1"));
     let statement =
         open(&StorageSpec { location, patience_ms: 6_000, ..StorageSpec::default() }, &LocalAccess::default())?;
-    // Replicas are named in any order. A job would wait 20 s for the silent one.
+    // Replicas are listed in any order. A job would wait 20 s for the unresponsive one.
     let reads = futures::future::try_join_all((0..8).map(|_| read_all(&*statement, "info", 1)));
     assert_eq!(
         tokio::time::timeout(Duration::from_secs(19), reads).await.expect("another replica is asked")?,
@@ -24,7 +24,7 @@ async fn statements_read_and_files_of_many_blocks_are_written() -> Result<()> {
     );
 
     hdfs.tell("kill dn1")?;
-    // Of 24 blocks, one would always be given to the dead one.
+    // With 24 blocks, one would almost certainly be assigned to the dead DataNode.
     let (bytes, begun) = (pattern(24 << 20), Instant::now());
     let options = PutOptions { length_hint: Some(bytes.len() as u64), ..ANY };
     while let Err(error) = job.put("pack", coffer_store::rechunk(from_bytes(bytes.clone()), 256 << 10), options).await {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
-/// No call may take longer; generous, because machines are slow.
+/// Timeout for any call, generous enough for slow machines.
 const BOUND: Duration = Duration::from_secs(150);
 const THREE_DATANODES: &str = "simple --datanodes 3";
 
@@ -30,7 +30,7 @@ fn store(hdfs: &Hdfs, folder: &str, properties: &[(&str, &str)]) -> Result<Arc<d
     store_at(hdfs.fact("nn1"), folder, properties)
 }
 
-/// Bytes without a short period.
+/// Pseudo-random bytes that do not repeat at short intervals.
 fn pattern(length: usize) -> Bytes {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut bytes = Vec::with_capacity(length + 8);
@@ -42,7 +42,7 @@ fn pattern(length: usize) -> Bytes {
     bytes.into()
 }
 
-/// A put as the layer above does it: a transient failure begins it anew.
+/// Puts an object and retries transient failures, as real callers do.
 async fn put_patiently(store: &dyn Store, path: &str, body: impl Fn() -> ByteStream) -> Result<ObjectInfo> {
     let begun = Instant::now();
     loop {
@@ -63,8 +63,8 @@ async fn names(store: &dyn Store) -> Result<Vec<String>> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hdfs_keeps_the_contract() -> Result<()> {
     let Some(hdfs) = &Hdfs::start("hdfs_keeps_the_contract", THREE_DATANODES)? else { return Ok(()) };
-    // The big object has several blocks. They are not smaller, because a new one begins only when the last but one was
-    // reported, and a DataNode of a busy machine may be later with that than a small block takes to write.
+    // The big object spans several blocks. Smaller blocks would be flaky: HDFS allocates a block only after the
+    // second-to-last one is reported, and a busy DataNode may report too late.
     let properties = [("username", "root"), ("dfs.replication", "1"), ("dfs.blocksize", "16m")];
     let contract = store(hdfs, "/contract/r", &properties)?;
     let stranger = store(hdfs, "/contract/r", &[("username", "bob")])?;
@@ -109,8 +109,8 @@ async fn a_datanode_that_dies_under_a_write_costs_no_byte() -> Result<()> {
             });
             pieces.boxed()
         };
-        // With other replicas the put itself goes on. The only one is lost with its DataNode, and with it bytes that
-        // were read long ago: the layer above has them.
+        // With three replicas the put survives on its own. A single replica is lost with its DataNode, including bytes
+        // no longer buffered, so the caller must retry.
         let put = async {
             match replication {
                 "3" => store.put("object", body(), ANY).await,
@@ -119,7 +119,7 @@ async fn a_datanode_that_dies_under_a_write_costs_no_byte() -> Result<()> {
         };
         let kill = async {
             asked.recv().await;
-            // One that holds the block, or two of three that may be the one.
+            // With three replicas, kill one DataNode. With a single replica, kill two of the three that may hold it.
             hdfs.tell("kill dn1").unwrap();
             if replication == "3" {
                 assert!(names(&*store).await.unwrap().is_empty(), "nothing is visible before the end");
@@ -130,7 +130,7 @@ async fn a_datanode_that_dies_under_a_write_costs_no_byte() -> Result<()> {
         };
         let (put, ()) = tokio::join!(put, kill);
         assert_eq!(put?.bytes, bytes.len() as u64);
-        // While they are dead, more files: a NameNode goes on naming a dead DataNode for a while.
+        // Write more files while the NameNode still lists the dead DataNodes.
         for name in 0..4 {
             put_patiently(&*store, &format!("more/{name}"), || from_bytes(pattern(100_000))).await?;
         }
@@ -184,7 +184,7 @@ async fn refusals_say_who_what_and_what_to_do() -> Result<()> {
     let error = quota.put("a", from_bytes(pattern(3 << 20)), ANY).await.unwrap_err();
     says(error, ErrorKind::NoSpace, &["quota exceeded", "/quota"]);
     assert!(names(&*quota).await?.is_empty());
-    // The folder itself counts.
+    // The folder itself counts towards its name quota.
     hdfs.folder("/names")?;
     hdfs.tell("admin -setQuota 2 /names")?;
     let few = store(hdfs, "/names", &[("username", "alice"), ("dfs.replication", "1")])?;
@@ -196,20 +196,20 @@ async fn refusals_say_who_what_and_what_to_do() -> Result<()> {
     let error = quota.put("b", from_bytes(""), ANY).await.unwrap_err();
     hdfs.tell("admin -safemode leave")?;
     says(error, ErrorKind::Unavailable, &["safe mode", "-safemode get"]);
-    // An object is no folder, and stays when it is taken for one.
+    // Using an object as a folder fails and leaves the object intact.
     let root = store(hdfs, "/quota", &[("username", "root")])?;
     root.put("object", from_bytes(""), ANY).await?;
     let error = root.put("object/a", from_bytes(""), ANY).await.unwrap_err();
     says(error, ErrorKind::Invalid, &["/quota/object"]);
     assert_eq!(names(&*root).await?, ["object"]);
-    // Not the RPC port but the one of the web page, as people try it.
+    // A common mistake: the web UI port instead of the RPC port.
     let web = store_at(hdfs.fact("nn1_http"), "/x", &[])?;
     let error = within(web.stat("a")).await;
     assert!(error.message().contains(hdfs.fact("nn1_http")) && error.message().contains("fs.defaultFS"), "{error}");
     Ok(())
 }
 
-/// The error of a call that must not hang.
+/// Returns the error of a call that must fail without hanging.
 async fn within<T: std::fmt::Debug>(call: impl Future<Output = Result<T>>) -> Error {
     tokio::time::timeout(BOUND, call).await.expect("the call hangs").unwrap_err()
 }
@@ -248,7 +248,7 @@ async fn a_datanode_that_cannot_be_reached_is_named_with_what_to_set() -> Result
         return Ok(());
     };
     let store = store(hdfs, "/unreachable", &[("username", "root"), ("dfs.replication", "1")])?;
-    // All DataNodes die at once, and the NameNode does not know it yet: what it looks like when no DataNode is reached.
+    // Kill all DataNodes before the NameNode notices, which looks the same as unreachable DataNodes.
     for name in ["dn1", "dn2", "dn3"] {
         hdfs.tell(&format!("kill {name}"))?;
     }
@@ -257,9 +257,9 @@ async fn a_datanode_that_cannot_be_reached_is_named_with_what_to_set() -> Result
         hdfs.tell(&format!("start {name}"))?;
     }
     assert!(error.kind().is_transient() || error.kind() == ErrorKind::NoSpace, "{error}");
-    // Which one, unless the NameNode itself has found out by now.
+    // The error names the DataNode, unless the NameNode has already marked them all dead.
     assert!(error.message().contains("cannot be reached") || error.message().contains("minReplication"), "{error}");
-    // Not even the location, which was not there before.
+    // The failed put leaves nothing behind, not even the location folder that it created.
     assert!(!hdfs.tell("web GET / op=LISTSTATUS")?.contains("unreachable"));
     put_patiently(&*store, "a", || from_bytes("x")).await?;
     store.delete("a", false).await
@@ -307,7 +307,7 @@ async fn sweeping_goes_on_after_what_it_may_not_remove_and_in_small_steps() -> R
         }
         root.put(&format!("{folder}/object"), from_bytes("x"), ANY).await?;
     }
-    // The others have the rights of the folder above them, where everybody may write.
+    // The other folders inherit the world-writable mode of their parent.
     hdfs.tell("web PUT /swept/closed op=SETPERMISSION&permission=755")?;
     hdfs.tell("web PUT /swept/d-hidden op=MKDIRS&permission=700")?;
     let properties = [("username".to_owned(), "alice".to_owned())].into();

@@ -1,4 +1,4 @@
-//! S3 when it does not go well: a server that answers each request from a script.
+//! S3 failure handling, tested against a mock server with scripted responses.
 
 mod dialects;
 mod environment;
@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 type Requests = Arc<Mutex<Vec<String>>>;
 
-/// A store in front of a server that gives these answers, one to each request, and keeps the requests' heads.
+/// Returns a store whose mock server sends `answers` in order, one per request, and records the request headers.
 async fn scripted(answers: Vec<String>) -> Result<(Arc<dyn Store>, Requests)> {
     scripted_with(answers, &[]).await
 }
@@ -26,7 +26,7 @@ async fn scripted_with(answers: Vec<String>, more: &[(&str, &str)]) -> Result<(A
     Ok((open(&spec, &LocalAccess::default())?, requests))
 }
 
-/// The location in front of such a server.
+/// Starts a scripted server and returns a storage spec that points to it.
 async fn served(answers: Vec<String>, more: &[(&str, &str)]) -> Result<(StorageSpec, Requests)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let endpoint = format!("http://{}", listener.local_addr()?);
@@ -59,7 +59,7 @@ async fn served(answers: Vec<String>, more: &[(&str, &str)]) -> Result<(StorageS
     Ok((spec, requests))
 }
 
-/// `{mark}` in an answer is the mark that the last request with one gave its object.
+/// Serves one request. `{mark}` in the response is replaced by the most recent put id seen in a request.
 async fn exchange(connection: TcpStream, answer: &str, mark: &mut String) -> std::io::Result<String> {
     let mut connection = BufReader::new(connection);
     let mut head = String::new();
@@ -72,7 +72,7 @@ async fn exchange(connection: TcpStream, answer: &str, mark: &mut String) -> std
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
     let mut body = vec![0; length];
     connection.read_exact(&mut body).await?;
-    // The lists of parts are told, the parts are not.
+    // Record small bodies such as part lists, but not the parts themselves.
     let head = if length < 4_096 { head + &String::from_utf8_lossy(&body).to_ascii_lowercase() } else { head };
     if let Some(new) = head.lines().find_map(|line| line.strip_prefix("x-amz-meta-coffer-put: ")) {
         new.clone_into(mark);
@@ -131,7 +131,7 @@ async fn a_lost_race_for_a_new_object_is_told() -> Result<()> {
     Ok(())
 }
 
-/// An answer that never comes.
+/// A scripted answer that simulates a lost response.
 const LOST: &str = "";
 
 #[tokio::test]
@@ -145,7 +145,7 @@ async fn a_new_object_is_looked_for_again_when_the_service_is_busy_and_known_whe
     let (store, requests) = scripted([&begin[..], &[ours()]].concat()).await?;
     store.put("a", from_bytes("body"), new).await?;
     assert_eq!(requests.lock().unwrap().len(), 6);
-    // Somebody else was quicker than the second try.
+    // Another writer created the object before the retry.
     let (store, _) = scripted([&begin[..], &[others]].concat()).await?;
     assert_eq!(store.put("a", from_bytes("body"), new).await.unwrap_err().kind(), ErrorKind::AlreadyExists);
     Ok(())
@@ -162,7 +162,8 @@ async fn a_completion_whose_answer_got_lost_is_known_by_its_mark() -> Result<()>
     let (store, requests) = scripted(script).await?;
     store.put("a", body(), PutOptions::default()).await?;
     assert_eq!(requests.lock().unwrap().len(), 7);
-    // An older object of the same name and size is no proof. The upload is gone, which is no fault of the caller's files.
+    // An older object with the same name and size is not accepted as ours. The missing upload must not be blamed on the
+    // caller's files.
     let older = answer("200 OK", "x-amz-meta-coffer-put: another\r\n", "");
     let (store, _) = scripted([&parts[..], &[older, answer("204 No Content", "", "")]].concat()).await?;
     let error = store.put("a", body(), PutOptions::default()).await.unwrap_err();
@@ -226,7 +227,7 @@ async fn an_upload_whose_body_fails_is_aborted() -> Result<()> {
     let stored = answer("200 OK", "etag: \"e\"\r\n", "");
     let script = vec![answer("200 OK", "", BEGUN), stored, answer("204 No Content", "", "")];
     let (store, requests) = scripted(script).await?;
-    // The failure must wait until the first part is on its way: parts that never began need no answer.
+    // Fail the body only after the first part was sent, because an unsent part would not consume its scripted response.
     let seen = Arc::clone(&requests);
     let failing = stream::once(async move {
         while seen.lock().unwrap().len() < 2 {
@@ -244,7 +245,7 @@ async fn an_upload_whose_body_fails_is_aborted() -> Result<()> {
 
 #[tokio::test]
 async fn a_bucket_that_has_no_host_name_is_told_from_a_wrong_endpoint() -> Result<()> {
-    // Names below `invalid` never exist.
+    // Host names under `.invalid` never resolve.
     for (path_style, says) in [("false", "set use_path_style = true"), ("true", "check s3.endpoint")] {
         let (mut spec, _) = served(Vec::new(), &[("use_path_style", path_style)]).await?;
         spec.properties.insert("s3.endpoint".to_owned(), "http://storage.invalid:9".to_owned());
@@ -284,7 +285,7 @@ async fn what_is_wrong_is_told_with_what_to_do() -> Result<()> {
         assert!(error.message().contains(says), "{says}: {error}");
         assert!(!error.message().contains('\n'), "{error}");
     }
-    // An object that must be new is looked at first, and the answer to that never has a reason.
+    // A `create_new` put starts with a HEAD, whose error response has no body.
     for (status, code, says) in [
         ("400 Bad Request", "ExpiredToken", "set a new s3.session_token"),
         ("403 Forbidden", "InvalidAccessKeyId", "check s3.access_key"),
@@ -319,7 +320,7 @@ async fn a_service_that_never_answers_is_given_up_in_time() -> Result<()> {
             async { store.delete("a", false).await },
         )
     };
-    // Seventeen seconds when nothing else runs.
+    // This takes 17 s on an idle machine.
     let (stat, list, put, delete) = tokio::time::timeout(Duration::from_secs(40), all).await.unwrap();
     for outcome in [stat, list, put, delete] {
         let error = outcome.unwrap_err();
@@ -352,7 +353,7 @@ async fn keys_that_expire_in_the_middle_of_an_object_are_named_and_it_is_given_u
 #[tokio::test]
 async fn no_memory_is_taken_for_a_part_that_never_comes() -> Result<()> {
     const PART: usize = 8 << 10;
-    // The next one would be twice as large.
+    // The part after these would be twice as large.
     const PARTS: usize = 640;
     let stored = answer("200 OK", "etag: \"e\"\r\n", "");
     let script = [vec![answer("200 OK", "", BEGUN)], vec![stored; PARTS], vec![answer("200 OK", "", COMPLETED)]];
@@ -360,7 +361,7 @@ async fn no_memory_is_taken_for_a_part_that_never_comes() -> Result<()> {
     let memory = Budget::new(64 << 20);
     let store = S3Store::open_with(&spec, &memory, Scale { smallest_part: PART, ..Scale::default() })?;
     let parts = stream::iter((0..PARTS).map(|_| Ok(bytes::Bytes::from(vec![1; PART]))));
-    // That there are no more bytes is seen when all parts are stored.
+    // End the body only after all parts are stored.
     let end = stream::once(async move {
         let stored = async {
             while requests.lock().unwrap().len() <= PARTS || memory.used() > PART as u64 {
@@ -396,7 +397,7 @@ async fn options_of_objects_go_with_every_way_to_make_one() -> Result<()> {
     store.rename("a", "b").await?;
     store.put("c", from_bytes(vec![1; 9 << 20]), PutOptions::default()).await?;
     let requests = requests.lock().unwrap();
-    // As Amazon wants it: the checksum is announced, sent with each part, and repeated in the end.
+    // AWS requires the checksum to be declared up front, sent with each part, and repeated in the completion.
     assert!(requests[4].contains("x-amz-checksum-algorithm: crc32\r\n"), "{}", requests[4]);
     for at in [5, 6] {
         assert!(requests[at].contains("x-amz-checksum-crc32: "), "{}", requests[at]);

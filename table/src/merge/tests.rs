@@ -1,4 +1,4 @@
-//! The merge against a plain model: rows are kept in a map and folded one after the other.
+//! Tests the merge against a simple model that folds rows into a map one by one.
 
 use super::*;
 use crate::schema::Column;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// A row as text; `None` is NULL.
 type Row = Vec<Option<String>>;
-/// Digits of the sums of decimals, all of them whole.
+/// The largest magnitude of the summed decimal column, which has no fractional digits.
 const MOST: i64 = 999;
 
 fn schema(model: Model) -> Schema {
@@ -62,7 +62,7 @@ fn number(value: &Option<String>) -> Option<i64> {
     value.as_deref().map(|text| text.parse().unwrap())
 }
 
-/// What a table that got these rows in this order holds, in key order.
+/// The expected table contents, in key order, after loading these rows in this order.
 fn expected(model: Model, loaded: &[Row]) -> Vec<Row> {
     if model == Model::Duplicate {
         let mut all = loaded.to_vec();
@@ -108,7 +108,7 @@ fn row_strategy() -> impl Strategy<Value = Row> {
         .prop_map(|(a, b, c, d, e, f, g, h)| vec![a, b, c, d, e, f, g, h])
 }
 
-/// A run of these rows: sorted, perhaps made one where keys are equal, in batches of so many rows.
+/// Build a sorted run of these rows in batches of `size`, merging equal keys if `combined`.
 fn run(schema: &Schema, rows: &[Row], combined: bool, size: usize) -> Vec<RecordBatch> {
     let sorted = sort(schema, batch(schema, rows)).unwrap();
     let made = if combined { combine(schema, sorted).unwrap() } else { vec![sorted] };
@@ -145,7 +145,7 @@ proptest! {
             runs.push(run(&schema, &loaded[from..end], combined, size));
             from = end;
         }
-        // Neighbours first, in any order: what compaction does.
+        // Merge adjacent runs first, in arbitrary order, as compaction does.
         for (a, b) in merges {
             let (a, b) = (a.min(b).min(runs.len() - 1), a.max(b).min(runs.len() - 1));
             let merged = merge(&schema, runs.drain(a..=b).collect());

@@ -1,4 +1,4 @@
-//! Nested values from text and back.
+//! Tests of parsing and printing nested values.
 
 use super::*;
 use crate::schema::Column;

@@ -1,39 +1,39 @@
-//! What ALTER TABLE did to the columns of a table. Files stay as they were written, so a column remembers under which name
-//! they hold it, and what it is in files that are older than it.
+//! The history of a table's column changes. ALTER TABLE does not rewrite files, so each column records its name in the
+//! files and its value in files that predate it.
 //!
-//! A name in files is never used twice in a table: a column that takes the name of a dropped one is stored under another, so
-//! that nothing of the old one is ever read as the new one. These names follow from the statements alone: two tables that
-//! went through the same ones can exchange their files.
+//! A stored name is never reused within a table: a column that takes the name of a dropped one is stored under another
+//! name, so old data is never read as the new column. Stored names depend only on the statements, so two tables with
+//! the same ALTER history can exchange files.
 
 use super::{Column, Schema};
 use crate::types::ColumnType;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The past of all columns of a table.
+/// The change history of a table's columns.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Past {
-    /// How often columns were changed; 0: every file has them as they are.
+    /// Number of column changes; 0 means that every file has the current columns.
     #[serde(default)]
     pub changes: u32,
-    /// When ALTER TABLE last changed them or the indexes, milliseconds since 1970.
+    /// When ALTER TABLE last changed the columns or indexes, in milliseconds since 1970.
     #[serde(default)]
     pub changed_ms: u64,
-    /// By name in lower case; a column that is not here is in every file, under its name.
+    /// The history of each changed column, by lower-case name. Other columns are in every file under their own name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub columns: BTreeMap<String, PastColumn>,
-    /// Names in files, in lower case, of columns that are no more.
+    /// The stored names of dropped columns, in lower case.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retired: BTreeSet<String>,
 }
 
-/// The past of one column.
+/// The change history of one column.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastColumn {
-    /// Its name in files, where that is another.
+    /// The column's name in files, if it differs from its current name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<String>,
-    /// It came to a table that was there: older files do not have it.
+    /// Set if the column was added to an existing table, so that older files lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added: Option<Added>,
     /// The earlier types of a widened SUM column, narrowest first; see [`crate::widened_sum`].
@@ -41,26 +41,26 @@ pub struct PastColumn {
     pub summed_as: Vec<ColumnType>,
 }
 
-/// What a column is in rows that are older than it.
+/// The value of an added column in rows that predate it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Added {
-    /// As text in the form a load file would have; `None`: NULL.
+    /// The value as load file text; `None` is NULL.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
 }
 
 impl Past {
-    /// Whether nothing ever happened.
+    /// Whether the table was never altered.
     pub fn is_none(&self) -> bool {
         *self == Past::default()
     }
 
-    /// What is another after every change.
+    /// A fingerprint that differs after every change.
     pub fn seen(&self) -> (u32, u64) {
         (self.changes, self.changed_ms)
     }
 
-    /// Whether files may have other columns than the table.
+    /// Whether the columns in files may differ from the table's.
     pub fn is_in_files(&self) -> bool {
         self.changes > 0
     }
@@ -73,17 +73,17 @@ impl Schema {
         past.and_then(|past| past.stored.as_deref()).unwrap_or(column)
     }
 
-    /// What a column is in files that do not have it; `None`: all have it.
+    /// A column's value in files that lack it; `None` if all files have the column.
     pub fn added(&self, column: &str) -> Option<&Added> {
         self.past.columns.get(&column.to_ascii_lowercase())?.added.as_ref()
     }
 
-    /// The text of what a column is in files that do not have it; `None`: all have it, or it is NULL there.
+    /// The text of a column's value in files that lack it; `None` if all files have the column or the value is NULL.
     pub fn added_text_mut(&mut self, column: &str) -> Option<&mut String> {
         self.past.columns.get_mut(&column.to_ascii_lowercase())?.added.as_mut()?.value.as_mut()
     }
 
-    /// Put a new column at this position. Rows that are there have `value`.
+    /// Insert a new column at position `at`. Existing rows get `value`.
     pub fn add_column(&mut self, column: Column, at: usize, value: Option<String>) {
         let stored = self.free_name(&column.name);
         let past = PastColumn { stored, added: Some(Added { value }), summed_as: Vec::new() };
@@ -91,14 +91,14 @@ impl Schema {
         self.columns.insert(at, column);
     }
 
-    /// Take a column away; what files hold of it is never read again.
+    /// Drop a column; its data in files is never read again.
     pub fn drop_column(&mut self, at: usize) {
         let name = self.columns.remove(at).name;
         self.past.retired.insert(self.stored_name(&name).to_ascii_lowercase());
         self.past.columns.remove(&name.to_ascii_lowercase());
     }
 
-    /// Give a column another name.
+    /// Rename a column.
     pub fn rename_column(&mut self, at: usize, to: &str) {
         let name = std::mem::replace(&mut self.columns[at].name, to.to_owned());
         let stored = self.stored_name(&name).to_owned();
@@ -119,7 +119,7 @@ impl Schema {
         self.past.columns.values().any(|past| !past.summed_as.is_empty())
     }
 
-    /// A name that no file of the table has, unless that is the column's own.
+    /// An unused stored name for a new column, or `None` if `name` itself is unused.
     fn free_name(&self, name: &str) -> Option<String> {
         let taken = |name: &str| {
             self.past.retired.contains(&name.to_ascii_lowercase())
@@ -131,7 +131,7 @@ impl Schema {
         (2..).map(|number| format!("{name}#{number}")).find(|name| !taken(name))
     }
 
-    /// The first column that files of `other` have otherwise than files of this table, when both have the same columns.
+    /// The first column whose stored form differs in `other`, which must have the same columns.
     pub fn stored_otherwise(&self, other: &Schema) -> Option<&str> {
         let differs = |name: &str| {
             let added = self.added(name).zip(other.added(name));
@@ -142,7 +142,8 @@ impl Schema {
         self.columns.iter().map(|column| column.name.as_str()).find(|name| differs(name))
     }
 
-    /// Files of `other`, which has the same columns and stores none otherwise, become files of this table.
+    /// Merge the column history of `other`, so that this table can read its files. Both must have the same columns,
+    /// stored in the same way.
     pub fn take_files_of(&mut self, other: &Schema) {
         if !other.past.is_in_files() {
             return;
@@ -207,7 +208,7 @@ mod tests {
         let (mut here, mut there) = (schema(&["k", "v"]), schema(&["k"]));
         add(&mut there, "v", "7");
         there.past.changes = 4;
-        // Every file here has the column; those that come may lack it.
+        // All of this table's files have the column; the incoming files may lack it.
         assert_eq!((here.stored_otherwise(&there), there.stored_otherwise(&here)), (None, None));
         here.take_files_of(&there);
         assert_eq!((here.added("v").unwrap().value.as_deref(), here.past.changes), (Some("7"), 5));
@@ -218,7 +219,7 @@ mod tests {
         again.drop_column(1);
         add(&mut again, "v", "7");
         assert_eq!(here.stored_otherwise(&again), Some("v"));
-        // What was dropped there is not taken for something new here.
+        // A column dropped in the other table must not be mistaken for a new column here.
         let (mut plain, mut dropped) = (schema(&["k"]), schema(&["k", "x"]));
         dropped.drop_column(1);
         dropped.past.changes = 1;

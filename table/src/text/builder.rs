@@ -83,7 +83,7 @@ impl ValueBuilder {
         }
     }
 
-    /// Appends one value, or nothing when it does not fit.
+    /// Appends one value; on an error, appends nothing.
     #[inline]
     pub(crate) fn push(&mut self, text: Option<&[u8]>) -> Result<(), Misfit> {
         match self {
@@ -113,7 +113,7 @@ impl ValueBuilder {
             return Err(Misfit::TooLong);
         }
         let mut reader = Reader::new(text);
-        // The lengths in the message of TooLong would be those of the whole value.
+        // Report TooLong as an invalid value, because its message would show the length of the whole nested value.
         self.read(&mut reader).map_err(|misfit| if misfit == Misfit::TooLong { Misfit::Value } else { misfit })?;
         if reader.at_end() { Ok(()) } else { Err(Misfit::Value) }
     }

@@ -3,7 +3,6 @@
 use super::Misfit;
 use std::borrow::Cow;
 
-/// A position in the text of one value.
 #[derive(Debug, Clone)]
 pub(super) struct Reader<'t> {
     rest: &'t [u8],
@@ -79,7 +78,7 @@ impl<'t> Reader<'t> {
         self.need(b':').map(|()| key)
     }
 
-    /// The text of a scalar. A JSON array or object counts as its own text.
+    /// The text of a scalar. A JSON array or object is returned as its raw text.
     pub(super) fn scalar(&mut self) -> Result<Cow<'t, [u8]>, Misfit> {
         match self.peek() {
             Some(quote @ (b'"' | b'\'')) => self.quoted(quote),
@@ -105,7 +104,7 @@ impl<'t> Reader<'t> {
         Ok(self.take(values.byte_offset()))
     }
 
-    /// Escapes are those of JSON, and `\'`.
+    /// Read a quoted string. It may use JSON escapes and `\'`.
     fn quoted(&mut self, quote: u8) -> Result<Cow<'t, [u8]>, Misfit> {
         let mut end = 1;
         while *self.rest.get(end).ok_or(Misfit::Value)? != quote {

@@ -8,11 +8,11 @@ use std::collections::HashSet;
 use std::fmt;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
-/// Levels of nesting in one type, as in Doris.
+/// Maximum nesting depth of a type, as in Doris.
 pub const MAX_DEPTH: usize = 9;
-/// Fields of one STRUCT.
+/// Maximum number of fields in a STRUCT.
 pub const MAX_FIELDS: usize = 1_024;
-/// Distinct nested types that statements may define in one process, counting a STRUCT once per field.
+/// Maximum number of distinct nested types that statements may define in one process; a STRUCT counts once per field.
 const MAX_INTERNED: usize = 1 << 18;
 
 /// A nested type. Definitions are interned for the life of the process, which keeps [`ColumnType`] `Copy`.
@@ -27,7 +27,7 @@ pub enum Container {
     Array(ColumnType),
     /// `MAP<key, value>`.
     Map {
-        /// A scalar type.
+        /// The type of the keys, which must be scalar.
         key: ColumnType,
         /// The type of the values.
         value: ColumnType,
@@ -39,9 +39,9 @@ pub enum Container {
 /// One field of a STRUCT.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StructField {
-    /// Compared without regard to ASCII case.
+    /// The field name; compared ignoring ASCII case.
     pub name: String,
-    /// Type.
+    /// The field's type.
     pub kind: ColumnType,
 }
 
@@ -54,7 +54,7 @@ struct Interned {
 static INTERNED: LazyLock<Mutex<Interned>> = LazyLock::new(Mutex::default);
 
 impl Container {
-    /// The types directly inside it.
+    /// The types of the direct members.
     pub fn members(&self) -> Vec<ColumnType> {
         match self {
             Container::Array(element) => vec![*element],
@@ -98,7 +98,7 @@ impl Container {
 }
 
 impl Nested {
-    /// Checks a definition that a statement gives.
+    /// Validates and interns a definition from a statement.
     pub fn new(container: Container) -> Result<Nested> {
         container.check()?;
         let mut interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -159,7 +159,7 @@ impl Serialize for Nested {
     }
 }
 
-/// Stored types are exempt from the process limit: they must always open.
+/// Stored types are exempt from `MAX_INTERNED`: they must always load.
 impl<'de> Deserialize<'de> for Nested {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Nested, D::Error> {
         let container = Container::deserialize(deserializer)?;
@@ -168,7 +168,7 @@ impl<'de> Deserialize<'de> for Nested {
     }
 }
 
-/// As in CREATE TABLE.
+/// Prints the type as in CREATE TABLE.
 impl fmt::Display for Nested {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {

@@ -16,7 +16,7 @@ pub struct Hdfs {
 }
 
 fn script() -> PathBuf {
-    // Read at run time: a cached test may run in another checkout than it was built in.
+    // Read at run time, because a cached test binary may run in a different checkout.
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("run by cargo")).join("../tests/servers/hdfs")
 }
 
@@ -60,12 +60,12 @@ impl Hdfs {
         Ok(Hdfs { facts, pipes: Mutex::new((input, output)), child })
     }
 
-    /// What the script told about the cluster, such as the address of `nn1`.
+    /// A value that the script printed about the cluster, such as the address of `nn1`.
     pub fn fact(&self, name: &str) -> &str {
         self.facts.get(name).unwrap_or_else(|| panic!("no {name} in {:?}", self.facts))
     }
 
-    /// A command of the script's `run`; what it answered.
+    /// Send a command to the script's `run` loop and return its response.
     pub fn tell(&self, command: &str) -> std::io::Result<String> {
         let mut pipes = self.pipes.lock().unwrap_or_else(PoisonError::into_inner);
         let (input, output) = &mut *pipes;
@@ -78,7 +78,7 @@ impl Hdfs {
         }
     }
 
-    /// The files in which DataNodes keep the finished blocks that start with `start`.
+    /// The DataNode files of the finalized blocks whose content begins with `start`.
     pub fn block_files(&self, start: &[u8]) -> std::io::Result<Vec<PathBuf>> {
         let (mut open, mut found) = (vec![PathBuf::from(self.fact("dir")).join("data")], Vec::new());
         while let Some(path) = open.pop() {
@@ -92,7 +92,7 @@ impl Hdfs {
         if found.is_empty() { Err(Error::other("no block starts with these bytes")) } else { Ok(found) }
     }
 
-    /// A folder that everybody may write to.
+    /// Create a world-writable folder.
     pub fn folder(&self, path: &str) -> std::io::Result<()> {
         self.tell(&format!("web PUT {path} op=MKDIRS&permission=777")).map(drop)
     }
@@ -100,7 +100,7 @@ impl Hdfs {
 
 impl Drop for Hdfs {
     fn drop(&mut self) {
-        // The script would stop by itself when this process ends; a test that drops one wants its memory back now.
+        // The script stops by itself when this process exits, but killing it now frees its memory earlier.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

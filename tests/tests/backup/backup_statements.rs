@@ -1,9 +1,9 @@
-//! The statements of backups as operators type them: forms, properties, refusals, SHOW, history, DROP SNAPSHOT.
+//! Backup statements: syntax, properties, errors, SHOW, history and DROP SNAPSHOT.
 
 use coffer_tests::{Cluster, Outcome, Sql};
 use std::path::{Path, PathBuf};
 
-/// Databases `d` and `e`, tables `a` and `b` in both, `a` with partitions `p1` and `p2`; repository `r` on a directory.
+/// Create databases `d` and `e`, each with tables `a` (partitions `p1` and `p2`) and `b`, and local repository `r`.
 async fn place(cluster: &Cluster) -> anyhow::Result<Sql> {
     let mut sql = cluster.sql();
     for db in ["d", "e"] {
@@ -34,7 +34,6 @@ async fn warnings(sql: &mut Sql) -> anyhow::Result<Vec<String>> {
     Ok(sql.query("SHOW WARNINGS").await?.iter().map(|row| row.get("Message").to_owned()).collect())
 }
 
-/// Every file below a directory.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -85,7 +84,7 @@ async fn a_backup_takes_what_it_names() -> Outcome {
         sql.run(statement).await?;
         assert_eq!(objects(&mut sql, label).await?, wanted);
     }
-    // The current database, when none is named.
+    // Without a database name, the current database is used.
     let mut in_d = cluster.sql().in_database("d");
     in_d.run("BACKUP SNAPSHOT current TO r ON (b)").await?;
     assert_eq!(objects(&mut in_d, "current").await?, "[d.b]");
@@ -97,7 +96,7 @@ async fn a_backup_takes_what_it_names() -> Outcome {
     let json: serde_json::Value = serde_json::from_str(row.get("Details"))?;
     assert_eq!(json["olap_table_list"][0]["partition_names"], serde_json::json!(["p1"]));
     assert_eq!((json["content"].as_str(), json["name"].as_str()), (Some("ALL"), Some("part")));
-    // Down to the files, all of which are there.
+    // The details list the repository objects, and all of them exist.
     let root = cluster.repos().join("r").join(json["directory"]["root"].as_str().unwrap_or_default());
     let objects = json["directory"]["objects"].as_array().expect("objects");
     let paths: Vec<PathBuf> = objects.iter().map(|one| root.join(one["path"].as_str().unwrap_or_default())).collect();
@@ -108,7 +107,7 @@ async fn a_backup_takes_what_it_names() -> Outcome {
     let file = &tables[0]["partitions"][0]["tablets"][0]["files"][0];
     assert!(file["bytes"].as_u64().is_some_and(|bytes| bytes > 0), "{tables:?}");
     assert!(paths.contains(&root.join(file["pack"].as_str().unwrap_or_default())), "{file}");
-    // What excludes nothing is told, and kept.
+    // An EXCLUDE that matches nothing gives a warning, which the job also records.
     sql.run("BACKUP SNAPSHOT d.noted TO r EXCLUDE (b, nothing)").await?;
     let told = warnings(&mut sql).await?;
     assert_eq!(told, ["EXCLUDE: there is no table 'nothing' in database 'd'"]);
@@ -193,7 +192,7 @@ async fn show_filters_and_the_history_survives_a_restart() -> Outcome {
         rows.iter().map(|row| row.get("SnapshotName").to_owned()).collect()
     };
     let rows = sql.query("SHOW BACKUP FROM d").await?;
-    // The last ten that ended, and the one that was cleaned up last may still be beside them; oldest first.
+    // The history has the last ten finished jobs, oldest first; the most recently cleaned-up job may be an eleventh.
     let wanted: Vec<String> = (3..=12).map(|n| format!("daily_{n}")).collect();
     assert!(labels(&rows).ends_with(&wanted) && rows.len() <= 11, "{:?}", labels(&rows));
     let last = rows.last().expect("rows");
@@ -228,7 +227,7 @@ async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
     let wrong = sql.error("DROP SNAPSHOT s1 FROM r WHERE TIMESTAMP = \"2001-01-01-00-00-00\"").await?;
     assert!(wrong.message.contains("Snapshot 's1' of 2001-01-01-00-00-00 does not exist"), "{}", wrong.message);
 
-    // A restore that waits for its backend still needs the snapshot, under whatever name the repository has here.
+    // A restore that waits for its backend still needs the snapshot, under any local name of the repository.
     cluster.node("be-1").pause()?;
     let restore = format!("RESTORE SNAPSHOT d.s1 FROM r ON (b AS c) PROPERTIES (\"backup_timestamp\" = \"{t1}\")");
     sql.run(&restore).await?;
@@ -244,7 +243,7 @@ async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
     assert_eq!(left.iter().map(|row| row[0].as_str()).collect::<Vec<_>>(), ["s2"]);
     let gone = sql.error(&restore.replace("AS c", "AS c2")).await?;
     assert!(gone.message.contains("Failed to get info of snapshot 's1' because"), "{}", gone.message);
-    // The label is free, and what is left is whole.
+    // The label can be reused, and the remaining snapshot is intact.
     sql.run("BACKUP SNAPSHOT d.s1 TO r ON (b)").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let t2 = sql.timestamp("r", "s2").await?;
@@ -252,7 +251,7 @@ async fn a_snapshot_can_be_dropped_unless_a_job_uses_it() -> Outcome {
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(sql.scalar("SELECT sum(v) FROM d.a2").await?, "14");
     sql.run("DROP SNAPSHOT s1 FROM r").await?;
-    // An unfinished backup of the same label, which SHOW SNAPSHOT does not show and somebody may be writing.
+    // Simulate an unfinished backup with the same label. SHOW SNAPSHOT omits it, and a job may still be writing it.
     let meta = files(&cluster.repos()).into_iter().find(|path| path.display().to_string().contains("__meta_"));
     let meta = meta.expect("the meta of s2");
     let another_second = format!("{}{}", &t2[..18], if t2.ends_with('0') { 1 } else { 0 });

@@ -1,5 +1,5 @@
-//! Several brokers under one name: one is killed, stopped or frozen while somebody waits for it; limits change while
-//! bytes pass, also without any broker.
+//! Broker groups: a broker is killed, stopped or frozen during a request, and rate limits change during a transfer,
+//! with and without a broker.
 
 use anyhow::Context;
 use coffer_tests::data::{create, csv, fingerprint};
@@ -9,12 +9,12 @@ use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// What CREATE REPOSITORY promises, whatever does not answer.
+/// CREATE REPOSITORY must return within this time, even if a broker or the storage does not respond.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
-/// Rows whose files are several times the largest message between processes.
+/// Enough rows for files several times as large as the largest RPC message.
 const ROWS: u64 = 60_000;
 
-/// Two brokers, one backend, a table of some MB in one tablet, and repository `r`.
+/// Start two brokers and one backend, with a table of a few MB in one tablet and repository `r`.
 async fn loaded() -> anyhow::Result<(Cluster, Sql, Vec<String>)> {
     let cluster = Cluster::builder().backends(1).brokers(2).start().await?;
     let mut sql = cluster.sql();
@@ -37,13 +37,13 @@ fn restore(timestamp: &str) -> String {
     )
 }
 
-/// A number of a broker's metrics page, by the line up to it; 0 when there is none.
+/// The value of the broker metric whose line starts with `line`; 0 if it is absent.
 async fn metric(node: &Node, line: &str) -> anyhow::Result<u64> {
     let (_, page) = get(node, "/metrics").await?;
     Ok(page.lines().find_map(|found| found.strip_prefix(line)?.trim().parse().ok()).unwrap_or(0))
 }
 
-/// The broker that has a stream of this kind open.
+/// Wait for a broker with an open stream of this operation, and return it.
 async fn busy<'a>(cluster: &'a Cluster, operation: &str) -> anyhow::Result<&'a Node> {
     let line = format!("coffer_broker_requests_in_flight{{operation=\"{operation}\"}} ");
     eventually(&format!("a broker is busy with a {operation}"), LIMIT, || async {
@@ -60,7 +60,7 @@ async fn busy<'a>(cluster: &'a Cluster, operation: &str) -> anyhow::Result<&'a N
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_goes_on_when_its_broker_is_killed() -> Outcome {
     let (cluster, mut sql, before) = loaded().await?;
-    // Slow enough that the job is caught in the middle.
+    // Throttle the upload, so that the kill happens mid-transfer.
     sql.run(&limit("64K")).await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     let victim = busy(&cluster, "write").await?.name.clone();
@@ -116,7 +116,7 @@ async fn a_job_goes_on_when_its_broker_is_killed() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_is_asked_to_stop_ends_what_it_does_for_a_job() -> Outcome {
     let (cluster, mut sql, before) = loaded().await?;
-    // So that it takes some seconds. A broker that stops hears no other limits than its own.
+    // Make the upload take a few seconds. Use the broker's own limit, because a stopping broker receives no others.
     sql.run("ADMIN SET BROKER CONFIG (\"max_upload_bytes_per_second\" = \"524288\")").await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     let stopping = busy(&cluster, "write").await?;
@@ -143,7 +143,7 @@ async fn a_statement_goes_on_at_another_broker_when_one_stands_still() -> Outcom
     let create = format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{}\"", cluster.location("r"));
     for frozen in cluster.of("broker-") {
         frozen.pause()?;
-        // At once: the frontend has not noticed yet.
+        // Run the statement immediately, before the frontend notices the frozen broker.
         let begun = Instant::now();
         sql.run(&create).await?;
         println!("{} stands still: {:.1} s", frozen.name, begun.elapsed().as_secs_f32());
@@ -165,7 +165,7 @@ async fn each_broker_has_a_limit_of_its_own_for_what_it_reads() -> Outcome {
         let set = format!("SET (\"max_download_bytes_per_second\" = \"{value}\")");
         format!("ALTER SYSTEM MODIFY BROKER local_broker \"{}\" {set}", node.grpc)
     };
-    // The files would take minutes.
+    // At this limit the download would take minutes.
     for (node, limits) in cluster.of("broker-").zip([["8192", "0"], ["8192", "8192"]]) {
         sql.run(&limit(node, "8K")).await?;
         let rows = sql.query("SHOW BROKER").await?;
@@ -204,7 +204,8 @@ async fn limits_hold_and_can_be_changed_for_a_running_job() -> Outcome {
         let row = sql.job_finished("SHOW BACKUP FROM d").await?;
         Ok((row.get("BytesDone").parse()?, begun.elapsed().as_secs_f64()))
     };
-    // One stream uses one of the two brokers, which gets nearly all of the limit; the last message passes on credit.
+    // The single stream uses one of the two brokers, which gets nearly the whole limit. The last message is sent before
+    // the limiter's delay for it.
     sql.run(&limit("1M")).await?;
     let (bytes, took) = backup(&mut sql, "slow").await?;
     println!("{bytes} bytes at 1 MiB/s for both brokers took {took:.2} s");
@@ -244,7 +245,8 @@ async fn without_a_broker_a_limit_holds_for_all_backends_and_can_be_changed_for_
     let location = cluster.location("r");
     sql.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION \"{location}\"")).await?;
 
-    // It would take minutes. This comes first: what a job took on credit, a lower limit would have to pay for long.
+    // At this limit the upload would take minutes. Test it first: a low limit would be slow to repay an earlier job's
+    // token debt.
     sql.run(&limit("16K")).await?;
     sql.run("BACKUP SNAPSHOT d.stuck TO r ON (t)").await?;
     eventually("the limit holds up the job", LIMIT, || async {
@@ -262,7 +264,7 @@ async fn without_a_broker_a_limit_holds_for_all_backends_and_can_be_changed_for_
     let bytes: f64 = sql.job_finished("SHOW BACKUP FROM d").await?.get("BytesDone").parse()?;
     let took = begun.elapsed().as_secs_f64();
     println!("{bytes} bytes at 2 MiB/s for both backends took {took:.2} s");
-    // The last message of each backend passes on credit.
+    // Exclude each backend's last message, which is sent before the limiter's delay for it.
     let paid = bytes / 1_048_576.0 - 2.0;
     assert!(paid > 2.0, "{bytes} bytes are too few to tell");
     assert!(took > paid / 2.0 * 0.9, "{bytes} bytes took {took} s: the limit was not kept");
@@ -273,7 +275,7 @@ async fn without_a_broker_a_limit_holds_for_all_backends_and_can_be_changed_for_
 async fn a_port_where_no_broker_answers_is_told_with_the_right_one() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
     let mut sql = cluster.sql();
-    // The port of another process, and the other port of a broker.
+    // Use a frontend's gRPC port and a broker's HTTP port.
     let wrong = [&cluster.frontend().grpc, &cluster.node("broker-1").http];
     sql.run(&format!("ALTER SYSTEM ADD BROKER wrong \"{}\", \"{}\"", wrong[0], wrong[1])).await?;
     eventually("SHOW BROKER says which port to give", LIMIT, || async {
@@ -294,7 +296,7 @@ async fn a_broker_that_lacks_the_mount_is_passed_over() -> Outcome {
     sql.run("CREATE DATABASE d").await?;
     sql.run(&create("d.t", 2, 1)).await?;
     StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(5, 0, 600)).await?;
-    // In the memory of one broker; the other finds the location empty.
+    // The repository exists only in one broker's memory; the other finds the location empty.
     sql.run("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION 'memory://r'").await?;
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;

@@ -1,5 +1,5 @@
-//! A storage that fills up in the middle of a job: the job ends with the cause in one sentence, nothing of it is left in the
-//! repository, and what fits is backed up the next time.
+//! The storage fills up during a job: the job fails with the cause in one sentence and leaves nothing in the
+//! repository, and a smaller backup then succeeds.
 
 use coffer_test_servers::Hdfs;
 use coffer_tests::data::{create, csv, fingerprint};
@@ -7,7 +7,7 @@ use coffer_tests::http::StreamLoad;
 use coffer_tests::s3::S3;
 use coffer_tests::{Cluster, Outcome, Sql};
 
-/// Rows whose files take more than 2 MiB, and such that take little.
+/// Row counts of a table larger than 2 MiB and of a small one.
 const MANY_ROWS: u64 = 90_000;
 const FEW_ROWS: u64 = 100;
 
@@ -22,7 +22,7 @@ async fn loaded() -> anyhow::Result<(Cluster, Sql)> {
     Ok((cluster, sql))
 }
 
-/// Back up what does not fit, then what does, into repository `r`.
+/// Back up a table that does not fit into repository `r`, then one that does.
 #[allow(clippy::print_stdout, reason = "the sentence is for people")]
 async fn fills_up(sql: &mut Sql, says: &[&str]) -> Outcome {
     sql.run("BACKUP SNAPSHOT d.s TO r ON (large)").await?;

@@ -32,7 +32,7 @@ async fn a_table_survives_in_hdfs() -> Outcome {
         sql.job_finished("SHOW RESTORE FROM d").await?;
         assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
     }
-    // Whom the storage knows is a property like any other: tried, and then in force for the next job.
+    // A changed HDFS user name is validated like any other property, and applies to the next job.
     hdfs.tell("web PUT /backups/direct op=SETPERMISSION&permission=700")?;
     let known_as = |user: &str| format!("ALTER REPOSITORY direct PROPERTIES (\"username\" = \"{user}\")");
     let refused = sql.error(&known_as("bob")).await?;
@@ -42,10 +42,10 @@ async fn a_table_survives_in_hdfs() -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let listed = hdfs.tell("web GET /backups/direct/__coffer_repository_direct op=LISTSTATUS")?;
     assert!(listed.contains("\"owner\":\"root\""), "{listed}");
-    // Who wrote it, and that nothing temporary is left.
+    // Check the files' owner, and that no temporary file is left.
     let listed = hdfs.tell("web GET /backups/r/__coffer_repository_r op=LISTSTATUS")?;
     assert!(listed.contains("\"owner\":\"alice\"") && !listed.contains(".coffer-tmp-"), "{listed}");
-    // The example of HELP, with the address of this NameNode.
+    // Run the example from HELP, with this NameNode's address.
     let page = std::fs::read_to_string(coffer_tests::crate_dir().join("../docs/sql/create-repository.md"))?;
     let example = page.split(";\n").find(|text| text.starts_with("CREATE REPOSITORY lake")).context("no example")?;
     sql.run(&example.replace("namenode:8020", hdfs.fact("nn1"))).await?;
@@ -71,8 +71,7 @@ async fn files_are_loaded(hdfs: &Hdfs, sql: &mut Sql, expected: &[String]) -> Ou
     Ok(())
 }
 
-/// Bytes of blocks that are being written to a DataNode, as its disk has them. What it did not end before it died may still lie
-/// there.
+/// Bytes of unfinished blocks on a DataNode's disk. `since` excludes blocks left over from an earlier crash.
 fn half_written(hdfs: &Hdfs, datanode: &str, since: SystemTime) -> anyhow::Result<u64> {
     let mut bytes = 0;
     for pool in std::fs::read_dir(Path::new(hdfs.fact("dir")).join("data").join(datanode).join("current"))? {
@@ -84,7 +83,7 @@ fn half_written(hdfs: &Hdfs, datanode: &str, since: SystemTime) -> anyhow::Resul
     Ok(bytes)
 }
 
-/// A cluster with table `d.t` of some MB, and what is in it.
+/// A cluster with table `d.t` of a few MB, and the table's fingerprint.
 async fn loaded() -> anyhow::Result<(Cluster, Sql, Vec<String>)> {
     let cluster = Cluster::builder().backends(1).brokers(1).start().await?;
     let mut sql = cluster.sql();
@@ -95,7 +94,7 @@ async fn loaded() -> anyhow::Result<(Cluster, Sql, Vec<String>)> {
     Ok((cluster, sql, before))
 }
 
-/// Wait until the DataNode has a part of a file that is being written since then.
+/// Wait until the DataNode holds part of a file written after `since`.
 async fn until_half_written(hdfs: &Hdfs, datanode: &str, since: SystemTime) -> Outcome {
     eventually("the DataNode has a part of the files", Duration::from_secs(60), || async {
         let bytes = half_written(hdfs, datanode, since)?;
@@ -117,7 +116,7 @@ async fn a_backup_goes_on_when_the_other_namenode_takes_over() -> Outcome {
         ("dfs.ha.namenodes.ns", "nn1,nn2"),
         ("dfs.namenode.rpc-address.ns.nn1", hdfs.fact("nn1")),
         ("dfs.namenode.rpc-address.ns.nn2", hdfs.fact("nn2")),
-        // The first bytes pass, and the others would take minutes.
+        // At this limit the upload starts but would take minutes.
         ("max_upload_bytes_per_second", "16K"),
     ];
     let properties = properties.map(|(key, value)| format!("\"{key}\" = \"{value}\"")).join(", ");
@@ -154,7 +153,7 @@ async fn a_backup_goes_on_when_a_datanode_dies_in_the_middle_of_its_upload() -> 
         let limit = |rate: &str| {
             format!("ALTER REPOSITORY {name} SET PROPERTIES (\"max_upload_bytes_per_second\" = \"{rate}\")")
         };
-        // The first bytes pass, and the others would take minutes.
+        // At this limit the upload starts but would take minutes.
         sql.run(&limit("16K")).await?;
         let begun = SystemTime::now();
         sql.run(&format!("BACKUP SNAPSHOT d.s TO {name} ON (t)")).await?;
@@ -213,7 +212,7 @@ async fn a_namenode_that_is_not_there_is_named() -> Outcome {
     let unknown = create.replace("()", "(\"dfs_replication\" = \"1\")");
     let error = sql.error(&unknown).await?;
     assert!(error.message.contains("'dfs_replication' is unknown"), "{}", error.message);
-    // The broker finds the cluster's files beside its own, and a new one without a restart.
+    // The broker reads Hadoop's configuration files next to its own, and picks up a new one without a restart.
     let property = "<property><name>fs.defaultFS</name><value>hdfs://127.0.0.1:2</value></property>";
     let site = cluster.node("broker-1").config.with_file_name("core-site.xml");
     std::fs::write(site, format!("<configuration>{property}</configuration>"))?;

@@ -7,7 +7,7 @@ use coffer_test_servers::Hdfs;
 use coffer_tests::{Cluster, Outcome, eventually};
 use std::path::PathBuf;
 
-/// The DataNode's file of the only pack that `label` has written.
+/// Back up as `label`, and return the DataNode's block file of the only pack written.
 async fn back_up_one_pack(hdfs: &Hdfs, db: &mut Database<'_>, label: &str) -> Result<PathBuf> {
     db.load_and_back_up(label).await?;
     let mut path = format!("/backups/{0}/__coffer_repository_{0}/packs", db.repository);

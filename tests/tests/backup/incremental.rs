@@ -24,7 +24,7 @@ async fn backup_types(mut db: Database<'_>) -> Outcome {
         assert_eq!(db.backup(label, clauses).await?, everything, "{label}");
         assert_eq!(db.show_snapshot(label).await?.get("Type"), "FULL");
     }
-    // A full backup is a base too.
+    // A full backup can also serve as a base.
     db.load("t", 1).await?;
     db.backup("s3", "").await?;
     db.load_and_back_up("s4").await?;
@@ -64,7 +64,7 @@ async fn renames_and_truncation(mut db: Database<'_>) -> Outcome {
     db.load("u", 1).await?;
     let sizes = db.incremental("partition_truncated").await?;
     assert!(sizes.new > 0 && (1..before).contains(&sizes.reused), "{sizes:?} after {before} bytes");
-    // Partition p0 gets the name and version that it has in the base, with other rows.
+    // Partition p0 gets the same name and version as in the base, but different rows.
     db.run("TRUNCATE TABLE u").await?;
     db.load("u", 1).await?;
     assert_eq!(db.incremental("table_truncated").await?.reused, 0);
@@ -98,7 +98,8 @@ async fn back_up_a_changing_table(db: &mut Database<'_>, model: &str) -> Outcome
     db.load("t", COMPACTION_ROWSETS / 2).await?;
     db.back_up_new_rows("s3").await?;
 
-    // Compaction merges on both sides of s3. The replica applies the first DELETE, which the reused files still need.
+    // Compaction merges the rowsets before and after s3. It applies the first DELETE on the replica, but the reused
+    // files still need that DELETE.
     db.run("DELETE FROM t WHERE k IN (3, 15, 85, 1015, 1085)").await?;
     db.load("t", COMPACTION_ROWSETS + 1).await?;
     db.wait_for_compaction().await?;

@@ -26,7 +26,6 @@ async fn reuse_survives_a_frontend_failover() -> Outcome {
     db.check_all_restores().await
 }
 
-/// A backend's row of SHOW BACKENDS.
 async fn show_backend(cluster: &Cluster, backend: &Node) -> Result<Option<Row>> {
     let rows = cluster.sql().query("SHOW BACKENDS").await?;
     Ok(rows.into_iter().find(|row| format!("{}:{}", row.get("Host"), row.get("HeartbeatPort")) == backend.grpc))
@@ -42,7 +41,7 @@ async fn wait_for_backend(cluster: &Cluster, backend: &Node, alive: Option<bool>
     .await
 }
 
-/// Loads, kills a backend and backs up, so that the other replica of each of its tablets has to upload.
+/// Loads rows, kills `backend` and backs up, so that its tablets are uploaded from their other replicas.
 async fn back_up_without(db: &mut Database<'_>, backend: &Node, label: &str) -> Outcome {
     db.load("t", 1).await?;
     backend.kill();
@@ -124,7 +123,7 @@ async fn a_rolled_back_cluster_does_not_reuse_other_rows_with_the_same_versions(
     assert_ne!(db.snapshots["rolled_back"], db.snapshots["abandoned"]);
     db.check_all_restores().await?;
 
-    // Only the other branch's snapshot is left as a base.
+    // Leave only the snapshot `abandoned`, from the discarded history, as a base.
     db.drop_snapshot("common").await?;
     db.drop_snapshot("rolled_back").await?;
     db.incremental("by_hash").await?.assert_extends(common);

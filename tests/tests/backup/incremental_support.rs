@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) const INCREMENTAL: &str = "PROPERTIES ('type' = 'incremental')";
-/// Without it a restore in the same cluster would say nothing about the repository.
+/// Without this property, a restore in the same cluster would reuse local files and not test the repository.
 pub(crate) const FORCE_DOWNLOAD: &str = "PROPERTIES ('force_download' = 'true')";
 /// The number of small rowsets that triggers a compaction.
 pub(crate) const COMPACTION_ROWSETS: u64 = 8;
@@ -95,7 +95,7 @@ impl Sizes {
         self.new + self.reused
     }
 
-    /// The backup reused all of `base` and uploaded something.
+    /// Asserts that the backup reused all of `base` and uploaded something.
     #[track_caller]
     pub(crate) fn assert_extends(self, base: Sizes) {
         assert!(self.new > 0 && self.reused == base.total(), "{self:?} does not extend {base:?}");
@@ -139,7 +139,7 @@ impl<'a> Database<'a> {
         self.sql().run(statement).await
     }
 
-    /// Two partitions of one tablet each, with two replicas if the cluster has the backends.
+    /// Creates a table with two partitions of one tablet each, and two replicas if the cluster has enough backends.
     pub(crate) async fn create_table(&self, table: &str, model: &str) -> Outcome {
         let [sum, max, replace] = if model == "AGGREGATE" { ["SUM", "MAX", "REPLACE"] } else { [""; 3] };
         let replicas = self.site.cluster.of("be-").count().min(2);
@@ -151,7 +151,7 @@ impl<'a> Database<'a> {
         .await
     }
 
-    /// Runs `count` loads into both partitions. No two are equal, and each repeats half the keys of the one before.
+    /// Runs `count` distinct loads into both partitions. Each repeats half the keys of the previous one.
     pub(crate) async fn load(&mut self, table: &str, count: u64) -> Outcome {
         let mut sql = self.sql();
         let columns = sql.query(&format!("DESCRIBE {table}")).await?.len() as u64;
@@ -316,7 +316,8 @@ impl<'a> Database<'a> {
         files(&self.root().join(folder))
     }
 
-    /// A restore takes its lease in the background, and a cancelled job releases its own after the cleanup.
+    /// Waits for this number of leases. A restore acquires its lease in the background, and a cancelled job releases
+    /// its lease after cleanup.
     pub(crate) async fn wait_for_leases(&self, count: usize) -> Outcome {
         eventually(&format!("the repository has {count} leases"), TIMEOUT, || async {
             let leases = self.files("leases");
@@ -348,7 +349,7 @@ fn files(dir: &Path) -> BTreeSet<PathBuf> {
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { BTreeSet::from([path]) }).collect()
 }
 
-/// The bytes between a pack's 16-byte header and its trailer, whose offset opens the 64-byte footer.
+/// The bytes between a pack's 16-byte header and its trailer, whose offset is the first field of the 64-byte footer.
 fn blob_bytes(pack: &Path) -> Result<u64> {
     let bytes = std::fs::read(pack)?;
     Ok(u64::from_le_bytes(bytes[bytes.len() - 64..][..8].try_into()?) - 16)

@@ -1,5 +1,5 @@
-//! Jobs in company: other statements on the same objects, other repositories with the same label, long names, and cancels
-//! while the frontend itself writes to the repository.
+//! Jobs with concurrent activity: other statements on the same objects, the same label in other repositories, long
+//! names, and cancellation while the frontend writes to the repository.
 
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
@@ -8,7 +8,7 @@ use coffer_tests::{Cluster, Outcome, Sql, eventually};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A backend that is frozen for a while is not taken for dead.
+/// A long heartbeat timeout, so that a temporarily frozen backend is not declared dead.
 const PATIENT: &str = "heartbeat_timeout_ms = 60000";
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -55,7 +55,7 @@ async fn a_cancel_while_the_frontend_writes_leaves_nothing_and_frees_the_label()
     repository(&cluster, &mut sql, "r").await?;
     let limit =
         |bytes: &str| format!("ALTER REPOSITORY r SET PROPERTIES (\"max_upload_bytes_per_second\" = \"{bytes}\")");
-    // The first object passes on credit; those behind it wait for minutes.
+    // At this limit the first object is written immediately and later ones wait for minutes.
     sql.run(&limit("8")).await?;
     for (label, state) in [("first", "UPLOAD_INFO"), ("second", "SAVE_META")] {
         sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r PROPERTIES (\"content\" = \"metadata_only\")")).await?;
@@ -97,7 +97,7 @@ async fn statements_meet_jobs_that_run() -> Outcome {
     let before = fingerprint(&mut sql, "d.t").await?;
     let frozen = cluster.node("be-1");
 
-    // While it is backed up, a table gives way to another of its name and shape of its own; others come and go.
+    // During the backup, replace a table by one with the same name and another schema, and create and drop others.
     frozen.pause()?;
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     sql.run("DROP TABLE d.u").await?;
@@ -118,7 +118,7 @@ async fn statements_meet_jobs_that_run() -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
 
-    // What a restore will change or make is left alone; everything else goes on.
+    // Tables that a restore will change or create are locked against DDL; other tables are not.
     small(&mut sql, "d.other", "k INT", "(5)").await?;
     frozen.pause()?;
     sql.run(&restore("d.s FROM r ON (t, u AS u2)", &timestamp)).await?;
@@ -142,12 +142,12 @@ async fn statements_meet_jobs_that_run() -> Outcome {
     let tables = sql.table("SHOW TABLES FROM d").await?.concat();
     assert_eq!(tables, ["other", "t", "u2", "w"]);
 
-    // Another name would not save a table from being cleaned away.
+    // A table that clean_tables will drop cannot be renamed.
     frozen.pause()?;
     let cleaning = format!("'backup_timestamp' = '{timestamp}', 'clean_tables' = 'true'");
     sql.run(&format!("RESTORE SNAPSHOT d.s FROM r ON (t) PROPERTIES ({cleaning})")).await?;
     assert!(sql.error("ALTER TABLE d.w RENAME kept").await?.message.contains("will drop it (clean_tables)"));
-    // FORCE ends a restore, and says so.
+    // DROP DATABASE FORCE cancels the restore, with a warning.
     sql.run("DROP DATABASE d FORCE").await?;
     assert!(last(&mut sql, "SHOW WARNINGS").await?.get("Message").ends_with("with label s is cancelled"));
     frozen.resume()?;
@@ -179,7 +179,7 @@ async fn two_repositories_have_the_same_label() -> Outcome {
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(keys(&mut sql, "d.t").await?, "1 2");
 
-    // Two databases at once: the backend has links of both under one label while their uploads wait.
+    // Back up two databases at once: while the uploads wait, the backend has hard links for both under one label.
     sql.run("CREATE DATABASE e").await?;
     small(&mut sql, "e.t", "k INT", "(7)").await?;
     let limit = |name: &str, bytes: u32| {
@@ -231,7 +231,7 @@ async fn names_are_as_long_as_they_may_be_and_a_restore_mixes_old_new_and_rename
     let timestamp = sql.timestamp(&name("r"), &label).await?;
     sql.run(&format!("DROP TABLE {db}.{gone}")).await?;
     sql.run(&format!("INSERT INTO {db}.{table} VALUES (2, 2), (12, 12)")).await?;
-    // In one restore: a partition of a table that is there, a table that is gone, and one under another name.
+    // One restore covers a partition of an existing table, a dropped table and a renamed table.
     let what = format!("{db}.{label} FROM {} ON ({table} PARTITION ({partition}), {gone}, kept AS {alias})", name("r"));
     sql.run(&restore(&what, &timestamp)).await?;
     sql.job_finished(&format!("SHOW RESTORE FROM {db}")).await?;

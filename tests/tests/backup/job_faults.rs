@@ -1,4 +1,4 @@
-//! Jobs and what happens around them: tables that change, processes that go away, cancels, damaged repositories.
+//! Jobs under faults: changing tables, lost processes, cancellation and damaged repositories.
 
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// A backend that is frozen for a while is not taken for dead.
+/// A long heartbeat timeout, so that a temporarily frozen backend is not declared dead.
 const PATIENT: &str = "heartbeat_timeout_ms = 60000";
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -35,7 +35,6 @@ async fn last(sql: &mut Sql, show: &str) -> anyhow::Result<Row> {
     sql.query(show).await?.pop().ok_or_else(|| anyhow::anyhow!("{show}: no job"))
 }
 
-/// Wait until the last job looks like this.
 async fn until(cluster: &Cluster, show: &str, what: &str, good: impl Fn(&Row) -> bool) -> Outcome {
     eventually(what, LIMIT, || async {
         let row = last(&mut cluster.sql(), show).await?;
@@ -55,7 +54,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Wait until no job owns anything on any backend, and the repository has so many objects.
+/// Wait until no backend has files of any job and the repository has exactly `objects` objects.
 async fn nothing_left(cluster: &Cluster, objects: usize) -> Outcome {
     eventually("nothing is left of the job", LIMIT, || async {
         for backend in cluster.of("be-") {
@@ -165,7 +164,7 @@ async fn a_cancel_works_in_every_state_and_leaves_nothing() -> Outcome {
     let cancelled = |row: &Row| {
         row.get("State") == "CANCELLED" && row.get("Status").starts_with("[COMMON_ERROR, msg: user cancelled")
     };
-    // While snapshots are made.
+    // Cancel while the backend takes its snapshots.
     be.pause()?;
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     until(&cluster, "SHOW BACKUP FROM d", "it runs", |row| row.get("State") == "SNAPSHOTING").await?;
@@ -176,7 +175,7 @@ async fn a_cancel_works_in_every_state_and_leaves_nothing() -> Outcome {
     assert!(again.message.contains("No backup job is currently running"), "{}", again.message);
     be.resume()?;
     nothing_left(&cluster, 1).await?;
-    // While it uploads; nothing of it can be removed before the broker is back.
+    // Cancel during the upload; the cleanup has to wait until the broker is back.
     be.pause()?;
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     cluster.node("broker-1").kill();
@@ -186,14 +185,13 @@ async fn a_cancel_works_in_every_state_and_leaves_nothing() -> Outcome {
     assert!(cancelled(&last(&mut sql, "SHOW BACKUP FROM d").await?));
     cluster.node("broker-1").start()?;
     nothing_left(&cluster, 1).await?;
-    // The label is free.
     cluster.until_alive().await?;
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     let objects = files(&cluster.repos()).len();
     nothing_left(&cluster, objects).await?;
-    // A restore over the table, while room is made and while it downloads.
+    // Cancel a restore over the table, during preparation and during the download.
     for state in ["SNAPSHOTING", "DOWNLOADING"] {
         cluster.until_alive().await?;
         be.pause()?;
@@ -217,7 +215,7 @@ async fn a_cancel_works_in_every_state_and_leaves_nothing() -> Outcome {
     Ok(())
 }
 
-/// The files with the rows of all replicas that are in force, or were a moment ago.
+/// The Parquet files of all replicas, including recently replaced ones.
 fn rowsets(cluster: &Cluster) -> BTreeSet<PathBuf> {
     let all = cluster.of("be-").flat_map(|backend| files(&backend.data.join("data")));
     all.filter(|path| path.extension().is_some_and(|suffix| suffix == "parquet")).collect()
@@ -229,13 +227,13 @@ async fn a_backend_killed_while_it_uploads_costs_nothing_though_what_it_had_is_m
     let mut sql = loaded(&cluster, 2).await?;
     let limit =
         |bytes: u64| format!("ALTER REPOSITORY r SET PROPERTIES (\"max_upload_bytes_per_second\" = \"{bytes}\")");
-    // Uploads begin, and would take hours.
+    // At this limit the uploads start but would take hours.
     sql.run(&limit(8)).await?;
     let load = async |load: u64| {
         let rows = csv(load, 1_000 * load, 200);
         StreamLoad::new(cluster.frontend(), "d", "t").header("label", &format!("l{load}")).must_succeed(rows).await
     };
-    // This job's compaction boundary holds back a merge of eight rowsets until the first load after it is cancelled.
+    // The job's compaction boundary delays a merge of eight rowsets until the first load after its cancellation.
     sql.run("BACKUP SNAPSHOT d.boundary TO r").await?;
     for number in 1..=7 {
         load(number).await?;
@@ -258,7 +256,7 @@ async fn a_backend_killed_while_it_uploads_costs_nothing_though_what_it_had_is_m
     let row = last(&mut sql, "SHOW BACKUP FROM d").await?;
     assert!(row.get("State") == "UPLOADING" && row.get("UnfinishedTasks").contains(&format!("={id}]")), "{row:?}");
     lost.kill();
-    // Nobody waits for its restart then.
+    // Drop the backend, so that the job does not wait for its restart.
     sql.run(&format!("ALTER SYSTEM DROPP BACKEND \"{}\"", lost.grpc)).await?;
     sql.run(&limit(0)).await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
@@ -269,7 +267,6 @@ async fn a_backend_killed_while_it_uploads_costs_nothing_though_what_it_had_is_m
     Ok(())
 }
 
-/// The number of a backend.
 async fn id_of(sql: &mut Sql, node: &Node) -> anyhow::Result<String> {
     let rows = sql.query("SHOW BACKENDS").await?;
     let row = rows.into_iter().find(|row| node.grpc.ends_with(row.get("HeartbeatPort")));
@@ -319,7 +316,7 @@ async fn no_damage_of_a_repository_ever_gives_a_wrong_row_and_the_object_is_name
         {
             match bytes {
                 Some(bytes) => std::fs::write(path, bytes)?,
-                // A repository with snapshots opens without it.
+                // A repository that has snapshots still opens without `__repo_info`.
                 None if kind == "__repo_info" => continue,
                 None => std::fs::remove_file(path)?,
             }
@@ -332,7 +329,7 @@ async fn no_damage_of_a_repository_ever_gives_a_wrong_row_and_the_object_is_name
                 }
             };
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            // An info that is not there has no name any more: the snapshot is named.
+            // The name of a removed info object is unknown, so the error names the snapshot instead.
             let named = said.contains(name) || (kind == "/__info_" && how == "remove" && said.contains("'s'"));
             assert!(named, "{kind} {how}: {said}");
             let missing = sql.error("SELECT count(*) FROM d.u").await?;

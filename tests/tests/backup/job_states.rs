@@ -1,5 +1,5 @@
-//! Jobs held at each of their states, and what happens to them there: CANCEL, a repository without room, rights that are
-//! taken away. Nothing of them may be left, and the label is free again. And what readers and loads see meanwhile.
+//! Holds jobs in each state and applies CANCEL, a full repository or revoked permissions. The job must leave nothing
+//! behind and free its label. Also checks what queries and loads see meanwhile.
 
 use anyhow::{Context, ensure};
 use coffer_stdx::testing;
@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 const BACKUP: &str = "SHOW BACKUP FROM d";
 const RESTORE: &str = "SHOW RESTORE FROM d";
 
-/// A cluster whose jobs are held while a file named after their state is there, with table `d.t`.
+/// A cluster with table `d.t`, whose jobs pause while a file named after their state exists.
 struct Held {
     cluster: Cluster,
     sql: Sql,
@@ -37,8 +37,8 @@ impl Held {
         Ok(Held { cluster, sql, holds })
     }
 
-    /// Give the statement and wait until its job is held; `when` is the name of a state, with `.begun` behind it where
-    /// the tasks of the state are to begin.
+    /// Run the statement and wait until its job is held. `when` is a state name; with the suffix `.begun`, the state's
+    /// tasks start before the job is held.
     async fn hold(&mut self, statement: &str, show: &str, when: &str) -> Outcome {
         std::fs::write(self.holds.path().join(when), "")?;
         self.sql.run(statement).await?;
@@ -55,7 +55,7 @@ impl Held {
         Ok(std::fs::remove_file(self.holds.path().join(when))?)
     }
 
-    /// Wait until backends have nothing of any job.
+    /// Wait until no backend has files of any job.
     async fn backends_have_nothing(&self) -> Outcome {
         eventually("backends have nothing of the job", LIMIT, || async {
             for folder in ["snapshot", "restore"] {
@@ -67,7 +67,7 @@ impl Held {
         .await
     }
 
-    /// Wait until backends have nothing, and the repositories so many objects.
+    /// Wait until no backend has job files and the repositories have exactly `objects` objects.
     async fn nothing_left(&self, objects: usize) -> Outcome {
         self.backends_have_nothing().await?;
         eventually("the repository has nothing of the job", LIMIT, || async {
@@ -78,7 +78,7 @@ impl Held {
         .await
     }
 
-    /// The label `s` is free: a backup under it ends well, and what it holds is what the table has.
+    /// Check that label `s` is free: a backup with it succeeds and contains the table's rows.
     async fn the_label_is_free(&mut self) -> Outcome {
         let before = fingerprint(&mut self.sql, "d.t").await?;
         self.sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
@@ -91,7 +91,7 @@ impl Held {
         self.drop_snapshot().await
     }
 
-    /// Jobs of the same label that were cancelled may still be cleaning up after themselves.
+    /// Drop snapshot `s`, retrying while cancelled jobs with that label are still cleaning up.
     async fn drop_snapshot(&self) -> Outcome {
         eventually("the snapshot can be dropped", LIMIT, || async {
             self.cluster.sql().run("DROP SNAPSHOT s ON r").await
@@ -177,7 +177,7 @@ async fn a_cancel_takes_effect_in_every_state_until_it_is_too_late_and_says_so()
         held.nothing_left(objects).await?;
         assert_eq!(fingerprint(&mut held.sql, "d.t").await?, before, "{when}");
     }
-    // All tables are switched: what is left to do is done.
+    // In COMMITTING all tables are already switched, so the job runs to its end.
     held.hold(&over, RESTORE, "COMMITTING").await?;
     let late = held.sql.error("CANCEL RESTORE FROM d").await?;
     assert!(late.message.contains("can not be cancelled. state: COMMITTING"), "{}", late.message);
@@ -233,7 +233,7 @@ async fn an_overwritten_table_is_read_and_where_allowed_loaded_until_commit_and_
         let row = held.sql.job_finished(RESTORE).await?;
         assert!(!row.get("Warnings").contains("recycle bin"), "{row:?}");
         assert_eq!(keys(&mut held.sql).await?, "1 2", "{property}");
-        // All that was replaced is there, with the last load.
+        // All replaced data can be recovered, including the last load.
         if property == "atomic_restore" {
             held.sql.run("ALTER TABLE d.k RENAME restored").await?;
             held.sql.run("RECOVER TABLE d.k").await?;
@@ -269,7 +269,7 @@ async fn a_backend_that_comes_back_after_a_cancel_leaves_nothing_in_the_reposito
         Ok(())
     })
     .await?;
-    // Cut off from the frontend alone, it would have gone on.
+    // Simulate a late upload by a backend that had only lost contact with the frontend.
     std::fs::create_dir_all(pack.parent().context("a folder")?)?;
     std::fs::write(&pack, "late")?;
     held.cluster.node("be-1").start()?;
@@ -345,7 +345,7 @@ async fn rights_that_are_taken_away_end_the_job_with_the_cause_hdfs() -> Outcome
 async fn rights_that_are_taken_away_end_the_job_with_the_cause_s3() -> Outcome {
     let test = "job_states::rights_that_are_taken_away_end_the_job_with_the_cause_s3";
     let Some(s3) = S3::of(test) else { return Ok(()) };
-    // Where the server keeps what its tools need.
+    // Locate the S3 server's ceph.conf, which its admin tool needs.
     let authority = std::env::var("COFFER_TEST_S3_CA").context("COFFER_TEST_S3_CA")?;
     let home = Path::new(&authority).parent().and_then(Path::parent).context("a home")?.join("ceph.conf");
     let admin = |arguments: &[&str]| {
@@ -374,7 +374,7 @@ async fn rights_that_are_taken_away_end_the_job_with_the_cause_s3() -> Outcome {
     admin(&["user", "rm", &user, "--purge-data"])
 }
 
-/// A backup, and a restore, whose rights are taken away before and while the repository is used.
+/// Check that a backup and a restore fail cleanly if permissions are revoked before or while they use the repository.
 async fn revoked(held: &mut Held, location: &str, take: impl Fn() -> Outcome, give: impl Fn() -> Outcome) -> Outcome {
     let ended = |row: &Row, when: &str| {
         let status = row.get("Status");

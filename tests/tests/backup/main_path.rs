@@ -1,4 +1,4 @@
-//! The main job: create, load, back up, lose, restore, and every row is back.
+//! The main workflow: create, load, back up, drop, restore, and compare all rows.
 
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
@@ -41,7 +41,7 @@ async fn a_dropped_table_comes_back_whole() -> Outcome {
     assert_eq!((row.get("Label"), row.get("Timestamp")), ("s1", timestamp.as_str()));
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
 
-    // The restored table is a table like any other: it takes loads and can be backed up again.
+    // The restored table is an ordinary table: it accepts loads and can be backed up again.
     StreamLoad::new(cluster.frontend(), "d", "t").header("label", "after").must_succeed(csv(7, 50_000, 10)).await?;
     assert_eq!(sql.scalar("SELECT count(*) FROM d.t").await?, "10010");
     sql.run("BACKUP SNAPSHOT d.s2 TO r ON (t)").await?;
@@ -79,7 +79,7 @@ async fn another_cluster_restores_from_the_same_repository() -> Outcome {
     let timestamp = sql.timestamp("r", "s").await?;
 
     let roots = format!("local_roots = [\"{}\"]", one.repos().display());
-    // Fewer backends than there were, and more.
+    // Restore into clusters with fewer and with more backends than the original.
     for backends in [1, 3] {
         let two = Cluster::builder().backends(backends).brokers(1).config("broker", &roots).start().await?;
         let mut other = two.sql();
@@ -91,7 +91,7 @@ async fn another_cluster_restores_from_the_same_repository() -> Outcome {
             .await?;
         other.job_finished("SHOW RESTORE FROM target").await?;
         assert_eq!(fingerprint(&mut other, "target.t").await?, before);
-        // As many replicas as there were, as far as there are backends.
+        // The replica count is kept, capped at the number of backends.
         let tablets = other.query("SHOW TABLETS FROM target.t").await?;
         assert_eq!(tablets.len(), 6 * backends.min(2));
         let used: BTreeSet<&str> = tablets.iter().map(|row| row.get("BackendId")).collect();
@@ -155,7 +155,7 @@ async fn show_has_the_columns_operators_know() -> Outcome {
     a_session_of_the_manual(&cluster).await
 }
 
-/// The first backup as the manual of the classic system shows it, with all that its statements answer there.
+/// Run the first backup example from the Doris manual and check the documented results.
 async fn a_session_of_the_manual(cluster: &Cluster) -> Outcome {
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE example_db").await?;
@@ -206,7 +206,7 @@ async fn an_empty_table_takes_less_than_a_second() -> Outcome {
     let begun = std::time::Instant::now();
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
-    // The aim is one second; a busy build machine gets some more.
+    // The target is one second; allow more for a busy build machine.
     assert!(begun.elapsed().as_secs_f32() < 3.0, "{:?}", begun.elapsed());
     Ok(())
 }

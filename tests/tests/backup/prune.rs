@@ -1,4 +1,4 @@
-//! PRUNE and DROP SNAPSHOT beside another cluster's holds and jobs, after its death, and in a damaged repository.
+//! PRUNE and DROP SNAPSHOT with another cluster's holds and jobs, after that cluster dies, and in a damaged repository.
 
 use crate::incremental_support::{Database, Site, contents, number};
 use anyhow::{Context, Result};
@@ -14,7 +14,7 @@ fn set_age(files: &BTreeSet<PathBuf>, age: Duration) -> Outcome {
     Ok(files.iter().try_for_each(|path| File::open(path)?.set_modified(SystemTime::now() - age))?)
 }
 
-/// A snapshot's object whose name starts with `prefix`, other than the guard.
+/// A snapshot's object whose name starts with `prefix`, excluding the guard part (see `repo/FORMAT.md`).
 fn object(db: &Database<'_>, label: &str, prefix: &str) -> Result<PathBuf> {
     let is_wanted = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -157,7 +157,7 @@ async fn damaged_snapshot(mut db: Database<'_>) -> Outcome {
 async fn leftovers_without_a_lease(mut db: Database<'_>) -> Outcome {
     db.load_and_back_up("s1").await?;
     let needed = db.files("");
-    // Without its info, this looks like an unfinished backup by a release that takes no leases.
+    // Without its info object, this looks like an unfinished backup by a release that takes no leases.
     db.backup("s2", "").await?;
     std::fs::remove_file(object(&db, "s2", "__info_")?)?;
 

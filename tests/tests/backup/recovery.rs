@@ -1,4 +1,4 @@
-//! Metadata that goes back in time: `coffer-fe import` of an older export, and an old copy of the metadata directory.
+//! Recovery from older metadata: `coffer-fe import` of an older export, and an old copy of the metadata directory.
 
 use crate::incremental_support::{COMPACTION_ROWSETS, Database, FORCE_DOWNLOAD, Site, TIMEOUT, contents};
 use anyhow::{Context, Result, ensure};

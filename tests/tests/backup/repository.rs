@@ -1,5 +1,5 @@
-//! Repositories as operators meet them: without a broker, read only, under other names, damaged, and against endpoints
-//! and brokers that refuse or do not answer.
+//! Repositories without a broker, read-only, under other names and damaged, and with endpoints and brokers that reject
+//! requests or do not respond.
 
 use anyhow::Context;
 use coffer_tests::data::{create, csv, fingerprint};
@@ -12,17 +12,17 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// What CREATE REPOSITORY promises against a storage that says nothing.
+/// CREATE REPOSITORY must return within this time if the storage does not respond.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
-/// What any other statement may take meanwhile, on a busy machine.
+/// Time limit for other statements that run meanwhile, allowing for a busy machine.
 const BESIDE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Labels of a repository that many databases used for years.
+/// Number of labels in a repository that many databases have used for years.
 const LABELS: usize = 10_000;
-/// Longer than the frontend's own timeout for listing them, so that it only catches a hang.
+/// Timeout for SHOW SNAPSHOT. It exceeds the frontend's own listing timeout, so it only catches a hang.
 const SHOW_LIMIT: Duration = Duration::from_secs(300);
-/// What it may add to the memory of a process, KiB.
+/// Maximum memory growth of a process during SHOW SNAPSHOT, in KiB.
 const SHOW_KIB: u64 = 64 << 10;
 
 async fn loaded(cluster: &Cluster, rows: u64) -> anyhow::Result<(Sql, Vec<String>)> {
@@ -34,7 +34,7 @@ async fn loaded(cluster: &Cluster, rows: u64) -> anyhow::Result<(Sql, Vec<String
     Ok((sql, before))
 }
 
-/// Every file below a directory, with size and time: a write shows.
+/// Every file below a directory, with its size and modification time, to detect writes.
 fn files(dir: &Path) -> anyhow::Result<Vec<(PathBuf, u64, std::time::SystemTime)>> {
     let (mut found, mut dirs) = (Vec::new(), vec![dir.to_owned()]);
     while let Some(dir) = dirs.pop() {
@@ -76,7 +76,7 @@ async fn a_directory_without_a_broker_saves_and_restores() -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
 
-    // The same repository under another name, read only: nothing is written, restores work.
+    // Attach the same repository read-only under another name: restores work and write nothing.
     let untouched = files(&cluster.repos())?;
     sql.run(&local("READ ONLY REPOSITORY", "archive")).await?;
     let rows = sql.query("SHOW REPOSITORIES").await?;
@@ -93,7 +93,7 @@ async fn a_directory_without_a_broker_saves_and_restores() -> Outcome {
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
     assert_eq!(files(&cluster.repos())?, untouched);
 
-    // Dropping forgets; what is there stays and can be attached again.
+    // DROP REPOSITORY only unregisters it; the data stays and can be attached again.
     sql.run("DROP REPOSITORY r").await?;
     sql.run("DROP REPOSITORY IF EXISTS r").await?;
     let gone = sql.error("DROP REPOSITORY r").await?;
@@ -143,7 +143,7 @@ async fn damage_and_absence_are_seen() -> Outcome {
     .await
 }
 
-/// Where a listener takes connections and never says a word.
+/// Start a listener that accepts connections and never responds; returns its address.
 async fn silent() -> anyhow::Result<(String, tokio::task::JoinHandle<()>)> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
@@ -156,8 +156,7 @@ async fn silent() -> anyhow::Result<(String, tokio::task::JoinHandle<()>)> {
     Ok((address, held))
 }
 
-/// An address that drops what asks it for a connection, as a firewall does: nobody takes the connections that wait there, and
-/// the kernel has room for no more.
+/// An address that drops connection attempts, like a firewall: the listener never accepts and its backlog is full.
 async fn dropping() -> anyhow::Result<(String, impl Send)> {
     let socket = tokio::net::TcpSocket::new_v4()?;
     socket.bind(([127, 0, 0, 1], 0).into())?;
@@ -181,7 +180,7 @@ fn hdfs(access: &str, namenode: &str) -> String {
     format!("CREATE REPOSITORY r WITH {access} ON LOCATION \"hdfs://{namenode}/p\"")
 }
 
-/// Change the catalog again and again for as long as `call` takes; what that answered, and how long the slowest change took.
+/// Change the catalog repeatedly while `call` runs. Returns its result and the duration of the slowest change.
 async fn beside<T>(other: &mut Sql, call: impl Future<Output = T>) -> anyhow::Result<(T, Duration)> {
     let over = Cell::new(false);
     let call = async {
@@ -251,7 +250,7 @@ async fn a_frozen_broker_is_named_and_comes_back() -> Outcome {
     let node = cluster.node("broker-1");
     let statement = format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{}\"", cluster.location("r"));
     node.pause()?;
-    // At once: the frontend has not noticed yet.
+    // Run the statement immediately, before the frontend notices the frozen broker.
     let begun = Instant::now();
     let error = sql.error(&statement).await?;
     println!("frozen broker: {:.1} s: {}", begun.elapsed().as_secs_f32(), error.message);
@@ -308,7 +307,7 @@ async fn what_is_wrong_with_a_location_is_said_in_one_sentence() -> Outcome {
     Ok(())
 }
 
-/// The address of an S3 service that answers every request like this.
+/// Start a mock S3 service that returns this error for every request; returns its address.
 async fn refusing(status: &str, header: &str, code: &str) -> anyhow::Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
@@ -323,7 +322,7 @@ async fn refusing(status: &str, header: &str, code: &str) -> anyhow::Result<Stri
     Ok(address)
 }
 
-/// Read one request to its end, and answer it.
+/// Read one complete request and send the response.
 async fn refuse(connection: TcpStream, answer: String) -> std::io::Result<()> {
     let mut connection = BufReader::new(connection);
     let mut head = String::new();
@@ -368,7 +367,7 @@ async fn what_a_service_refuses_is_said_in_one_sentence_with_what_to_do() -> Out
     Ok(())
 }
 
-/// So many more complete snapshots like the only one there, as `repo/FORMAT.md` describes them. It has no data.
+/// Clone the repository's only snapshot, which has no data, into `labels` more, following `repo/FORMAT.md`.
 fn multiply(repos: &Path, labels: usize) -> anyhow::Result<()> {
     let info = info_file(repos)?;
     let folder = info.parent().context("the folder of the label")?;
@@ -428,7 +427,7 @@ async fn ten_thousand_labels_are_shown_and_hold_up_no_backup() -> Outcome {
     let expected = |line: &&str| ["/__ss_last", "/deleting", "/verification"].iter().any(|path| line.contains(path));
     assert!(!lists.is_empty() && lists.iter().all(expected), "{lists:#?}");
 
-    // They are what they look like.
+    // The cloned snapshots are valid and can be restored.
     let timestamp = sql.timestamp("r", "label_05000").await?;
     sql.run("DROP TABLE d.t").await?;
     sql.run(&format!("RESTORE SNAPSHOT d.label_05000 FROM r PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"))

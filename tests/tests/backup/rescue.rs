@@ -1,4 +1,4 @@
-//! Backups can be read without Coffer: a program that knows `repo/FORMAT.md` alone finds the rows that SELECT gives.
+//! Backups can be read without Coffer: a program based only on `repo/FORMAT.md` finds the same rows as SELECT.
 
 use anyhow::Context;
 use coffer_tests::http::StreamLoad;
@@ -24,7 +24,7 @@ const TABLES: [&str; 3] = [
     ) AGGREGATE KEY(k, code) DISTRIBUTED BY HASH(k) BUCKETS 2",
 ];
 
-/// Both ends of every type, NULLs, blanks that count, and rows for the DELETE.
+/// The extremes of every type, NULLs, significant blanks, and rows for the DELETE.
 const KINDS: [&str; 8] = [
     "1|-9999999.99|0000-01-01||0|-128|-32768|-9223372036854775808|-99999999999999999999999999999999999999|\
      -9999999999999999999999999999.9999999999|-3.4028235e38|-1.7976931348623157e308|0000-01-01|\
@@ -40,7 +40,7 @@ const KINDS: [&str; 8] = [
     "\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N|\\N",
 ];
 
-/// Loads, DELETEs between values and changed columns, in the order in which they make a difference.
+/// Loads, DELETEs and column changes, ordered so that each affects the result.
 const HISTORY: [&str; 16] = [
     "INSERT INTO d.users VALUES ('oslo', 1, 'a', 1), ('oslo', 2, 'b', 2), ('lima', 1, 'c', 3), (NULL, 1, 'd', 4),
         ('turku', 5, 'e', 5)",
@@ -78,7 +78,7 @@ const HISTORY: [&str; 16] = [
     "INSERT INTO d.users VALUES ('lima', 7, 7, 7)",
 ];
 
-/// A Python that has what the program needs; `None`, loudly, where there is none.
+/// A Python with the reader's dependencies. If there is none, reports the test as skipped and returns `None`.
 pub(crate) async fn python(test: &str) -> anyhow::Result<Option<String>> {
     let python = coffer_stdx::testing::python();
     let asked = Command::new(&python).args(["-c", "import blake3, pyarrow"]).output().await;
@@ -90,7 +90,7 @@ pub(crate) async fn python(test: &str) -> anyhow::Result<Option<String>> {
     Ok(None)
 }
 
-/// Run the program on snapshot `s`.
+/// Run the Python reader on snapshot `s`.
 async fn read(python: &str, cluster: &Cluster, more: &[&str]) -> anyhow::Result<Output> {
     let program = coffer_tests::crate_dir().join("clients/read_repository.py");
     let repository = cluster.repos().join("r/__coffer_repository_r");
@@ -126,7 +126,7 @@ async fn a_program_that_knows_the_format_alone_finds_the_rows_and_the_damage() -
     let files = cluster.dir().join("rescued");
     let output = read(&python, &cluster, &["--to", &files.display().to_string()]).await?;
     anyhow::ensure!(output.status.success(), "{output:?}");
-    // What it wrote goes back with a load, and is what was there.
+    // Loading the reader's output reproduces the original rows.
     sql.run("CREATE DATABASE e").await?;
     for (table, rows) in [("kinds", 7), ("users", 6), ("sums", 4)] {
         sql.run(&format!("CREATE TABLE e.{table} LIKE d.{table}")).await?;
@@ -139,7 +139,7 @@ async fn a_program_that_knows_the_format_alone_finds_the_rows_and_the_damage() -
         assert_eq!(sql.table(&format!("SELECT * FROM e.{table} ORDER BY 1, 2, 3, 4")).await?, there, "{table}");
     }
 
-    // Files begin 16 bytes behind the start of a pack.
+    // The first file starts 16 bytes into a pack.
     let pack = first_file(cluster.repos().join("r/__coffer_repository_r/packs"))?;
     let mut bytes = std::fs::read(&pack)?;
     bytes[20] ^= 1;

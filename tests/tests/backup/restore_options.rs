@@ -1,4 +1,4 @@
-//! What the properties of RESTORE do, and what is refused before anything begins.
+//! The effects of RESTORE properties, and the checks that reject a restore at submission.
 
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Barrier;
 
-/// How long anything may take on a busy machine.
+/// General timeout, allowing for a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
 
 const PARTITIONS: &str = "PARTITION BY RANGE(k) (PARTITION p1 VALUES LESS THAN (\"10\"), \
@@ -14,7 +14,7 @@ const PARTITIONS: &str = "PARTITION BY RANGE(k) (PARTITION p1 VALUES LESS THAN (
 
 const THREE_PARTITIONS: &str = "PARTITION BY RANGE(k) (PARTITION p1 VALUES LESS THAN (\"10\"), \
                                 PARTITION p2 VALUES LESS THAN (\"20\"), PARTITION p3 VALUES LESS THAN (\"30\"))";
-/// A backend that is frozen for a while is not taken for dead.
+/// A long heartbeat timeout, so that a temporarily frozen backend is not declared dead.
 const PATIENT: &str = "heartbeat_timeout_ms = 60000";
 
 fn table(name: &str, columns: &str, partitions: &str, properties: &str) -> String {
@@ -24,7 +24,8 @@ fn table(name: &str, columns: &str, partitions: &str, properties: &str) -> Strin
     )
 }
 
-/// Database `d` with `a` (partitions, rows 1, 2, 11) and `b` (row 7), backed up as `s`; the timestamp of that.
+/// Create database `d` with `a` (partitioned; rows 1, 2, 11) and `b` (row 7), back it up as `s`, and return the
+/// timestamp.
 async fn saved(cluster: &Cluster) -> anyhow::Result<(Sql, String)> {
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
@@ -76,22 +77,21 @@ async fn partitions_replace_those_of_the_same_name_and_others_stay() -> Outcome 
     let (mut sql, timestamp) = saved(&cluster).await?;
     sql.run("INSERT INTO d.a VALUES (3, 3), (12, 12)").await?;
     sql.run("DROP TABLE d.b").await?;
-    // A mix: a partition of a table that is there, a table that is gone, and one under another name.
+    // A mixed restore: a partition of an existing table, a dropped table and a renamed table.
     restore(&mut sql, "d.s FROM r ON (a PARTITION (p1), b)", &timestamp, &[]).await?;
     assert_eq!(keys(&mut sql, "d.a").await?, "1 2 11 12");
     assert_eq!(keys(&mut sql, "d.b").await?, "7");
     restore(&mut sql, "d.s FROM r ON (a AS a2, b)", &timestamp, &[]).await?;
     assert_eq!((keys(&mut sql, "d.a").await?, keys(&mut sql, "d.a2").await?), ("1 2 11 12".into(), "1 2 11".into()));
-    // Another database, all but one.
+    // Restore all tables but one into another database.
     sql.run("CREATE DATABASE other").await?;
     restore(&mut sql, "other.s FROM r EXCLUDE (b)", &timestamp, &[]).await?;
     assert_eq!(column(&mut sql, "SHOW TABLES FROM other", "Tables_in_other").await?, "a");
     restore(&mut sql, "other.s FROM r EXCLUDE (a PARTITION (p1))", &timestamp, &[]).await?;
     assert_eq!(keys(&mut sql, "other.b").await?, "7");
-    // A restored table takes loads.
     sql.run("INSERT INTO d.a2 VALUES (5, 5)").await?;
     assert_eq!(keys(&mut sql, "d.a2").await?, "1 2 5 11");
-    // Who says AS may expect a new table.
+    // Restoring with AS over an existing table gives a warning, because the user may expect a new table.
     sql.run(&statement("d.s FROM r ON (a AS a2)", &timestamp, &[])).await?;
     assert!(warnings(&mut sql).await?.contains("table 'a2' exists: 'a' is restored over it"));
     Ok(())
@@ -105,14 +105,14 @@ async fn what_a_restore_replaced_can_be_brought_back() -> Outcome {
     sql.run("INSERT INTO d.b VALUES (8)").await?;
     restore(&mut sql, "d.s FROM r ON (a PARTITION (p1), b)", &timestamp, &[]).await?;
     assert_eq!((keys(&mut sql, "d.a").await?, keys(&mut sql, "d.b").await?), ("1 2 11 12".into(), "7".into()));
-    // A table without partitions exchanges what it has.
+    // For an unpartitioned table, RECOVER PARTITION swaps the current and the replaced data.
     for wanted in ["7 8", "7", "7 8"] {
         sql.run("RECOVER PARTITION b FROM d.b").await?;
         assert_eq!(keys(&mut sql, "d.b").await?, wanted);
     }
     let named = sql.error("RECOVER PARTITION b AS old FROM d.b").await?;
     assert!(named.message.contains("has no partitions"), "{}", named.message);
-    // A partition that is there has to make room.
+    // An existing partition must be dropped before its predecessor can be recovered.
     let taken = sql.error("RECOVER PARTITION p1 FROM d.a").await?;
     assert!(taken.code == 1517 && taken.message.contains("DROP PARTITION p1, then RECOVER"), "{}", taken.message);
     sql.run("ALTER TABLE d.a DROP PARTITION p1 FORCE").await?;
@@ -139,7 +139,7 @@ async fn trying_one_restore_after_the_other_loses_nothing() -> Outcome {
     Ok(())
 }
 
-/// Ask for both tables in one statement until the answer is the last one; all different answers.
+/// Query both tables in one statement until the result equals `last`. Returns all distinct results.
 async fn answers(mut sql: Sql, begun: Arc<Barrier>, last: [&str; 2]) -> anyhow::Result<BTreeSet<Vec<String>>> {
     let mut seen = BTreeSet::new();
     loop {
@@ -218,7 +218,7 @@ async fn old_partitions_stay_in_a_table_whose_dynamic_partitions_would_drop_them
     .await?;
     assert!(partitions().await?, "it stays, beside new ones");
     assert_eq!(keys(&mut sql, "d.days").await?, "2024-01-01");
-    // As the warning says, this lets it go.
+    // As the warning says, clearing the reserved periods lets the partition be dropped.
     sql.run("ALTER TABLE d.days SET (\"dynamic_partition.reserved_history_periods\" = \"NULL\")").await?;
     until(false).await
 }
@@ -238,7 +238,7 @@ async fn atomic_restore_makes_the_table_what_the_snapshot_holds() -> Outcome {
     assert_eq!(keys(&mut sql, "d.a").await?, "1 2 11");
     assert_eq!(column(&mut sql, "SHOW PARTITIONS FROM d.a", "PartitionName").await?, "p1 p2");
 
-    // Other columns: refused, and by force done.
+    // A table with a different schema is rejected unless force_replace is set.
     sql.run("DROP TABLE d.a").await?;
     sql.run(&table("d.a", "k INT, w BIGINT, x INT", "", "")).await?;
     sql.run("INSERT INTO d.a VALUES (99, 99, 99)").await?;
@@ -259,7 +259,7 @@ async fn cleaning_drops_what_is_not_restored_but_never_what_was_just_restored() 
     sql.run(&table("d.extra", "k INT", "", "")).await?;
     restore(&mut sql, "d.s FROM r ON (a PARTITION (p1))", &timestamp, &[("clean_partitions", "true")]).await?;
     assert_eq!(keys(&mut sql, "d.a").await?, "1 2");
-    // Under an alias it is part of the restore; its original name is not.
+    // A table restored under an alias is kept; the table with its original name is dropped.
     sql.run(&statement("d.s FROM r ON (a AS a2)", &timestamp, &[("clean_tables", "true")])).await?;
     let told = warnings(&mut sql).await?;
     for name in ["a", "b", "extra"] {
@@ -277,7 +277,7 @@ async fn loads_meanwhile_follow_what_the_restore_overwrites() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
     let (mut sql, timestamp) = saved(&cluster).await?;
     let frozen = cluster.node("be-1");
-    // Whole table, not allowed.
+    // Without allow_load, a table that is being restored rejects loads.
     frozen.pause()?;
     sql.run(&statement("d.s FROM r ON (a)", &timestamp, &[])).await?;
     let refused = sql.error("INSERT INTO d.a VALUES (3, 3)").await?;
@@ -289,7 +289,7 @@ async fn loads_meanwhile_follow_what_the_restore_overwrites() -> Outcome {
     assert!(running.message.contains("Can only run one backup or restore job of a database at same time"));
     frozen.resume()?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
-    // Allowed: what is loaded before the switch goes with what it overwrites.
+    // With allow_load, rows loaded before the switch are replaced along with the overwritten data.
     frozen.pause()?;
     sql.run(&statement("d.s FROM r ON (a PARTITION (p1))", &timestamp, &[("allow_load", "true")])).await?;
     let row = sql.query("SHOW RESTORE FROM d").await?.pop().expect("a job");

@@ -8,7 +8,7 @@ use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Node, Outcome, eventually};
 use std::path::{Path, PathBuf};
 
-/// Tablets of the table that [`saved`] makes.
+/// Number of tablets in the table that [`saved`] creates.
 const TABLETS: usize = 6;
 
 /// Downloaded, peer-copied and reused bytes.
@@ -81,7 +81,7 @@ async fn each_blob_is_read_once_and_local_files_are_reused() -> Outcome {
     let size = saved(&mut db).await?;
     let (all_reused, rows) = ([0, 0, 3 * size], fingerprint(&mut db.sql(), "t").await?);
 
-    // A rollback, and a table from the recycle bin.
+    // Test a rollback, and a restore of a table that is in the recycle bin.
     db.run("INSERT INTO t (id, day) VALUES (-1, '2024-01-01')").await?;
     let total = db.sql().query("EXPLAIN RESTORE SNAPSHOT s FROM d").await?.pop().context("no total")?;
     let detail =
@@ -95,14 +95,14 @@ async fn each_blob_is_read_once_and_local_files_are_reused() -> Outcome {
     assert_eq!(restore(&db, "s", "").await?, all_reused);
     check_rows(&db, "s").await?;
 
-    // The original is gone: only its restored copy under another name is left.
+    // Drop the original, leaving only its restored copy under another name.
     assert_eq!(restore(&db, "s", &format!("ON (t AS drill) {FORCE_DOWNLOAD}")).await?, [size, 2 * size, 0]);
     db.run("DROP TABLE t FORCE").await?;
     for entry in db.sql().query("SHOW CATALOG RECYCLE BIN WHERE Name = 't'").await? {
         db.run(&format!("DROP CATALOG RECYCLE BIN WHERE 'TableId' = {}", entry.get("TableId"))).await?;
     }
     assert!(db.sql().query("SHOW CATALOG RECYCLE BIN").await?.is_empty());
-    // One replica's file is damaged. It comes from the repository or from a peer, and the other files are still linked.
+    // Damage one replica's file. The restore fetches it from the repository or a peer, and links the other files.
     let tablet = db.sql().query("SHOW TABLETS FROM drill").await?[0].get("TabletId").to_owned();
     let mut dirs = site.cluster.of("be-").map(|backend| backend.data.join("data").join(&tablet));
     let damaged = damage(&dirs.find(|dir| dir.exists()).context("no replica")?)?;
@@ -132,7 +132,7 @@ async fn a_restore_survives_a_corrupt_peer_and_kills() -> Outcome {
     ensure!(downloaded > size && downloaded + copied == 3 * size, "{downloaded} and {copied} of {size}");
     check_rows(&db, "s").await?;
 
-    // The others complete the tablets of a killed reader, which keeps what it had read.
+    // The other backends complete the tablets of a killed downloader, which keeps the files it had read.
     let reader = until_readers_are_done().await?;
     reader.kill();
     site.resume()?;
@@ -165,7 +165,7 @@ async fn compaction_on_either_side_costs_no_download() -> Outcome {
     db.back_up_and_compact().await?;
     let second = db.last;
 
-    // The target merges what it has restored, with a later load to set that off.
+    // The target compacts the restored rowsets; a later load triggers that.
     let other = site.peer().await?;
     let mut copy = db.copy_to(&other, "base2").await?;
     copy.load("t", 1).await?;

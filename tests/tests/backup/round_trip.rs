@@ -31,7 +31,7 @@ const VALUES: [(&str, &str, [&str; 3]); 7] = [
             r#"{"n":0, "ok":0, "x":1e300}"#,
         ],
     ),
-    // After the nested columns, whose files have more chunks than columns.
+    // Placed after the nested columns, which give a file more column chunks than table columns.
     ("wide", "VARCHAR(1048576)", ["x", "y", "z"]),
 ];
 
@@ -210,7 +210,7 @@ async fn every_type_and_model_survives_compaction_backups_restores_and_export() 
         table.db.check_all_restores().await?;
         table.check_without_a_cluster("overwritten", python.as_deref()).await?;
 
-        // A restore over the table may use its files, but not those that came with the overwrite.
+        // A restore over the table may reuse its local files, except those written by the overwrite.
         table.db.run(&format!("RESTORE SNAPSHOT changed FROM {}", table.db.repository)).await?;
         table.db.sql().job_finished("SHOW RESTORE").await?;
         table.rows = table.db.snapshots["changed"]["t"].clone();

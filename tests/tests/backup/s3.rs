@@ -14,7 +14,7 @@ fn s3(test: &str) -> Option<S3> {
     S3::of(&format!("s3::{test}"))
 }
 
-/// What only the server's own tool can do; its configuration lies beside the folder of the certificate.
+/// Run the S3 server's admin tool. Its configuration is next to the certificate's folder.
 fn admin(arguments: &[&str]) -> Outcome {
     let authority = std::env::var("COFFER_TEST_S3_CA").context("COFFER_TEST_S3_CA")?;
     let config = Path::new(&authority).parent().and_then(Path::parent).context("a home")?.join("ceph.conf");
@@ -47,7 +47,6 @@ async fn a_table_survives_in_s3() -> Outcome {
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
 
-    // The secret is nowhere to be seen.
     let shown =
         format!("{:?}{:?}", sql.query("SHOW REPOSITORIES").await?, sql.query("SHOW CREATE REPOSITORY FOR r").await?);
     assert!(!shown.contains(&s3.secret), "{shown}");
@@ -86,7 +85,7 @@ async fn a_table_survives_in_s3_without_a_broker() -> Outcome {
     keys("create")?;
     sql.run(&first.create_repository("S3", &s3.place(&s3.bucket, "-direct"))).await?;
 
-    // Backends begin to upload with the first keys, wait, and go on with those that took their place.
+    // The backends start uploading with the old keys, are throttled, and continue with the new keys.
     let limit = |bytes: &str| format!("ALTER REPOSITORY r PROPERTIES (\"max_upload_bytes_per_second\" = \"{bytes}\")");
     sql.run(&limit("1K")).await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
@@ -103,7 +102,7 @@ async fn a_table_survives_in_s3_without_a_broker() -> Outcome {
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
 
-    // New properties are tried before they hold, and not for long where nobody answers.
+    // New properties are validated before they apply, and the check times out quickly on an unresponsive endpoint.
     let known = sql.query("SHOW CREATE REPOSITORY FOR r").await?;
     let quiet = TcpListener::bind("127.0.0.1:0").await?;
     let silent = format!("http://{}", quiet.local_addr()?);
@@ -139,7 +138,7 @@ async fn a_repository_is_made_anew_where_one_was() -> Outcome {
     sql.run("CREATE DATABASE d").await?;
     sql.run(&create("d.t", 1, 1)).await?;
     let place = s3.place(&s3.bucket, "-anew");
-    // As other systems write it.
+    // Use the `aws.s3.*` property names, as StarRocks does.
     let make = |name: &str, more: &str| {
         format!(
             "CREATE REPOSITORY {name} WITH S3 ON LOCATION \"s3://{place}\" PROPERTIES (\
@@ -155,7 +154,7 @@ async fn a_repository_is_made_anew_where_one_was() -> Outcome {
         sql.run(&format!("BACKUP SNAPSHOT d.s_{name} TO {name}")).await?;
         sql.job_finished("SHOW BACKUP FROM d").await?;
     }
-    // Under whatever name it is known here.
+    // A registered repository cannot be recreated under another local name either.
     let error = sql.error(&make("other", &format!("{anew}, \"remote_name\" = \"r\""))).await?;
     assert!(error.message.contains("DROP REPOSITORY r first"), "{}", error.message);
     sql.run("DROP REPOSITORY r").await?;
@@ -171,7 +170,7 @@ async fn a_repository_is_made_anew_where_one_was() -> Outcome {
     assert!(!shown.contains("delete_if_exists") && !shown.contains(&s3.secret), "{shown}");
     assert!(shown.contains("provider"), "{shown}");
 
-    // A server that speaks plain HTTP, without the scheme.
+    // An endpoint without a scheme, for a server that only speaks plain HTTP.
     let host = s3.endpoint.replace("http://", "");
     let named = ", \"remote_name\" = \"p\"";
     let error = sql.error(&make("p", named).replace(&s3.endpoint, &host)).await?;

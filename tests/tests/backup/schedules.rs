@@ -27,7 +27,6 @@ async fn prepare(cluster: &Cluster, replicas: u32) -> anyhow::Result<Sql> {
     Ok(sql)
 }
 
-/// Wait until the only schedule satisfies a condition.
 async fn until(cluster: &Cluster, what: &str, holds: impl Fn(&Row) -> bool) -> anyhow::Result<Row> {
     eventually(what, JOB_LIMIT, || async {
         let row = cluster.sql().query("SHOW BACKUP SCHEDULES").await?.pop().context("no schedule")?;
@@ -182,7 +181,7 @@ async fn load(cluster: &Cluster, visible: &AtomicU64, stop: &AtomicBool) -> Outc
     Ok(())
 }
 
-/// Add the labels of the jobs that SHOW BACKUP lists, by job id.
+/// Add the labels of the jobs that SHOW BACKUP lists to `jobs`, by job id.
 async fn note_jobs(cluster: &Cluster, jobs: &mut BTreeMap<String, String>) -> Outcome {
     let rows = eventually("jobs are listed", JOB_LIMIT, || async { cluster.sql().query("SHOW BACKUP FROM d").await });
     for row in rows.await? {

@@ -1,4 +1,4 @@
-//! Which snapshot RESTORE DATABASE takes when several clusters back up a database of the same name.
+//! Which snapshot RESTORE DATABASE chooses when several clusters back up a database of the same name.
 
 use crate::incremental_support::{Database, Site, contents};
 use anyhow::Result;
@@ -32,13 +32,13 @@ async fn a_cluster_prefers_its_own_snapshots_and_a_third_one_must_choose() -> Ou
     let refusal = third.cluster.sql().error("RESTORE DATABASE d FROM d").await?.message;
     assert!(refusal.contains("'real'") && refusal.contains("'drill'"), "{refusal}");
 
-    // As a failback leaves it: replaced from the other cluster after its last backup here.
+    // Simulate a failback: the database was replaced from the other cluster after its last backup here.
     let mirrored = |time: &str| format!("ALTER DATABASE d SET PROPERTIES ('standby_timestamp' = '{time}')");
     production.run(&mirrored("2999-01-01-00-00-00")).await?;
     assert!(production.sql().error("RESTORE DATABASE d AS stale FROM d").await?.message.contains("was copied from"));
     production.run(&mirrored("")).await?;
 
-    // As a cutover leaves its source, whose schedule goes on.
+    // Simulate the source of a cutover, whose schedule keeps running.
     production.run("ALTER DATABASE d SET PROPERTIES ('read_only' = 'true', 'cofferctl.moved_to' = 'x')").await?;
     production.incremental("frozen").await?;
     assert_eq!(restore(&drill, "target").await?.0, "drill");

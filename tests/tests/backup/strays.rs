@@ -1,4 +1,4 @@
-//! What statements and `cofferctl repository` say about a rearranged repository, a wrong location and a stale lease.
+//! What statements and `cofferctl repository` report for a rearranged repository, a wrong location and a stale lease.
 
 use crate::incremental_support::{Database, Site, TIMEOUT};
 use crate::verify::job;
@@ -69,7 +69,7 @@ async fn a_location_inside_a_repository_is_refused() -> Outcome {
     }
     assert_eq!(fs::read_dir(&root)?.count(), 1);
 
-    // One that an earlier release created there still attaches.
+    // A nested repository created by an earlier release can still be attached.
     sql.run(&create("inner", &repos.join("away"))).await?;
     sql.run("DROP REPOSITORY inner").await?;
     fs::rename(repos.join("away/__coffer_repository_inner"), root.join("__coffer_repository_inner"))?;

@@ -82,7 +82,7 @@ async fn an_application_reads_equal_rows_from_a_new_cluster() -> Outcome {
         definitions
     );
     assert_eq!(sql.query("SHOW BACKUP SCHEDULES").await?[0].get("State"), "PAUSED");
-    // Its key came with the snapshot.
+    // The second repository's key was restored from the global snapshot.
     assert_eq!(sql.query("SHOW SNAPSHOT ON second").await?[0].get("Status"), "OK");
     run_schedule(&cluster).await?;
     assert_eq!(global_labels(&mut sql).await?.len(), 2, "the lost cluster's snapshots are not expired");

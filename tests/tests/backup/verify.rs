@@ -28,7 +28,7 @@ async fn metric(cluster: &Cluster, series: &str) -> Result<u64> {
     Ok(page.lines().find_map(|line| line.strip_prefix(series)).with_context(|| page.clone())?.trim().parse()?)
 }
 
-/// Two snapshots, and a pack of the first that the second shares.
+/// Takes two snapshots, and returns a pack of the first that the second shares.
 async fn two_snapshots(db: &mut Database<'_>) -> Result<PathBuf> {
     db.load_and_back_up("s1").await?;
     let pack = db.files("packs").pop_first().context("no pack")?;

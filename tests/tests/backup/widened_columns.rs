@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::process::Command;
 
 const TABLES: [&str; 3] = ["t", "u", "a"];
-/// Between them they use 64-bit decimals, conditions on files, and the statistics in footers.
+/// Together these queries cover 64-bit decimals, file-level filters and footer statistics.
 const QUERIES: [&str; 6] = [
     "SELECT * FROM {} ORDER BY k, n",
     "SELECT sum(price) FROM {}",
@@ -62,7 +62,7 @@ async fn column_changes_and_compaction_during_a_backup_do_not_reach_its_snapshot
     let mut sql = cluster.sql();
     sql.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION '{}'", cluster.location("r"))).await?;
     create_tables(&mut sql, "d").await?;
-    // The boundary of the first backup keeps ten rowsets apart until a load after the second removes it.
+    // The first backup's compaction boundary keeps ten rowsets unmerged until a load after the second backup.
     for (label, rows) in [("first", 1..=5), ("second", 6..=10)] {
         load(&mut sql, rows).await?;
         sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r")).await?;
@@ -99,7 +99,7 @@ async fn column_changes_and_compaction_during_a_backup_do_not_reach_its_snapshot
         restore(&mut sql, database, properties).await?;
         assert_eq!(answers(&mut sql, database).await?, expected, "{database}");
     }
-    // Files of other types would have been rewritten, and could not be reused.
+    // Full reuse shows that the files have the snapshot's column types; otherwise they would be rewritten.
     restore(&mut sql, "e", "").await?;
     assert_eq!(sql.job_finished("SHOW RESTORE FROM e").await?.get("ReusedBytes"), bytes);
     Ok(())
@@ -142,7 +142,7 @@ async fn an_old_snapshot_with_wider_files_is_verified_restored_and_exported_with
     sql.run("VERIFY SNAPSHOT s ON r").await?;
     assert_eq!(sql.job_finished("SHOW VERIFY ON r").await?.get("Status"), "[OK]");
     let expected = answers(&mut sql, "d").await?;
-    // Into new tables, then over them, with two replicas so that one copies from its peer.
+    // Restore into new tables, then over them. With two replicas, one copies from its peer.
     for _ in 0..2 {
         restore(&mut sql, "e", "PROPERTIES ('replication_num' = '2')").await?;
         assert_eq!(answers(&mut sql, "e").await?, expected);

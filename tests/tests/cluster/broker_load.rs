@@ -12,7 +12,7 @@ async fn limit_broker(sql: &mut Sql, rate: &str) -> Outcome {
     sql.run(&format!("ALTER SYSTEM MODIFY BROKER {BROKER} SET ('max_download_bytes_per_second' = '{rate}')")).await
 }
 
-/// While the broker is limited, the job would take many minutes.
+/// Submit the job. While the broker is throttled, it would take many minutes.
 async fn submit(cluster: &Cluster, timeout_s: u32) -> Outcome {
     let statement = format!(
         "LOAD LABEL d.job (DATA INFILE ('{}') INTO TABLE t COLUMNS TERMINATED BY '|') WITH BROKER {BROKER} \
@@ -54,7 +54,7 @@ async fn an_interrupted_job_leaves_no_rows_and_its_label_can_be_used_again() -> 
             data::csv(file, file * ROWS_PER_FILE, ROWS_PER_FILE),
         )?;
     }
-    // The broker has its limit once it has been restarted and found alive.
+    // A restarted broker receives its rate limit once it is reported alive.
     cluster.crash("broker-1").await?;
 
     start(&cluster).await?;

@@ -1,7 +1,8 @@
-//! kill -9 of backends and of the frontend while loads run, over and over: after each round the table holds exactly the rows
-//! that were acknowledged.
+//! Repeatedly kills backends and the frontend (kill -9) during loads. After each round the table must hold exactly the
+//! acknowledged rows.
 //!
-//! `COFFER_CRASH_ROUNDS` says how often (a few by default, 200 by hand), `COFFER_CRASH_SEED` who is killed when.
+//! `COFFER_CRASH_ROUNDS` sets the number of rounds (a few by default; use 200 for a manual run). `COFFER_CRASH_SEED`
+//! seeds the choice of victims and timing.
 
 use anyhow::{Context, ensure};
 use coffer_tests::http::StreamLoad;
@@ -11,14 +12,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::RwLock;
 
-/// How long a load may take until it is acknowledged, and a round until all of it is visible.
+/// Timeout for a load to be acknowledged, and for a round's rows to become visible.
 const LIMIT: Duration = Duration::from_secs(300);
-/// Loads at a time.
 const LOADERS: u64 = 3;
-/// Rows of one load.
 const ROWS: u64 = 40;
 
-/// What was acknowledged.
+/// Totals of the acknowledged loads.
 #[derive(Default)]
 struct Acknowledged {
     loads: AtomicU64,
@@ -36,7 +35,7 @@ fn rows(loader: u64, load: u64) -> (String, u64) {
     (text, (first..first + ROWS).map(|row| row % 1_000).sum())
 }
 
-/// Load under one label until it is acknowledged.
+/// Retry a load with the same label until it is acknowledged.
 async fn load(cluster: &Cluster, loader: u64, load: u64, acknowledged: &Acknowledged) -> Outcome {
     let (text, sum) = rows(loader, load);
     let label = format!("l_{loader}_{load}");
@@ -53,7 +52,7 @@ async fn load(cluster: &Cluster, loader: u64, load: u64, acknowledged: &Acknowle
     Ok(())
 }
 
-/// Until the table holds what was acknowledged; nothing is loaded meanwhile.
+/// Wait until the table holds exactly the acknowledged rows. No loads may run meanwhile.
 async fn compare(cluster: &Cluster, acknowledged: &Acknowledged) -> Outcome {
     let count = acknowledged.loads.load(Ordering::Relaxed) * ROWS;
     let wanted = vec![count.to_string(), count.to_string(), acknowledged.sum.load(Ordering::Relaxed).to_string()];
@@ -79,7 +78,7 @@ async fn acknowledged_rows_survive_kill_9_of_backends_and_frontend() -> Outcome 
     )
     .await?;
     let (acknowledged, stop) = (Arc::new(Acknowledged::default()), Arc::new(AtomicBool::new(false)));
-    // Held by each load; whoever has it alone knows that none runs.
+    // Each load holds the read lock, so the write lock pauses all loads.
     let gate = Arc::new(RwLock::new(()));
     let loaders: Vec<_> = (0..LOADERS)
         .map(|loader| {

@@ -1,5 +1,5 @@
-//! A backend leaves the cluster without anything being lost: while loads go on, with one that stays open, across a kill -9 of
-//! the leader, and when it is called off.
+//! Decommissioning a backend loses no data: during loads, with an open load, across a kill -9 of the leader, and when
+//! it is cancelled.
 
 use anyhow::{Context, ensure};
 use coffer_tests::data::{create, csv, fingerprint};
@@ -14,10 +14,10 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// How long a drain may take on a busy machine.
+/// Timeout for a drain, allowing for a busy machine.
 const DRAIN_LIMIT: Duration = Duration::from_secs(180);
 
-/// What SHOW BACKENDS says about a node, while it is listed.
+/// A node's row of SHOW BACKENDS, if it is still listed.
 async fn shown(cluster: &Cluster, name: &str) -> anyhow::Result<Option<Row>> {
     let rows = cluster.sql().query("SHOW BACKENDS").await?;
     let address = &cluster.node(name).grpc;
@@ -33,7 +33,7 @@ async fn until_gone(cluster: &Cluster, name: &str) -> Outcome {
     .await
 }
 
-/// Wait until nothing but the tablets of a table that is kept busy is left on a leaving backend.
+/// Wait until a decommissioning backend holds only the tablets of `table`, which is kept busy.
 async fn until_left(cluster: &Cluster, name: &str, table: &str) -> Outcome {
     eventually(&format!("only {table} is left on {name}"), DRAIN_LIMIT, || async {
         let row = shown(cluster, name).await?.context("it left")?;
@@ -51,13 +51,13 @@ async fn tablets_on(sql: &mut Sql, table: &str, backend: &str) -> anyhow::Result
     Ok(rows.iter().filter(|row| row.get("BackendId") == backend).count())
 }
 
-/// The tablets on the disk of a backend that no table has there.
+/// The tablets on a backend's disk that the catalog does not place there.
 async fn unclaimed(cluster: &Cluster, name: &str, backend: &str) -> anyhow::Result<BTreeSet<String>> {
     let entries = std::fs::read_dir(cluster.node(name).data.join("data"))?.collect::<Result<Vec<_>, _>>()?;
     let mut left: BTreeSet<String> = entries.iter().filter_map(|entry| entry.file_name().into_string().ok()).collect();
     let mut sql = cluster.sql();
     for table in ["d.one", "d.two", "d.g_left", "d.g_right", "d.reference"] {
-        // The last one comes and goes.
+        // `d.reference` is temporary and may not exist.
         let rows = sql.query(&format!("SHOW TABLETS FROM {table}")).await.unwrap_or_default();
         for row in rows.iter().filter(|row| row.get("BackendId") == backend) {
             left.remove(row.get("TabletId"));
@@ -70,11 +70,11 @@ async fn change(cluster: &Cluster, statement: &str, name: &str) -> Outcome {
     cluster.sql().run(&format!("{statement} BACKEND \"{}\"", cluster.node(name).grpc)).await
 }
 
-/// A load that a client begins and does not end.
+/// A load that a client has started and keeps open.
 struct Open(TcpStream);
 
 impl Open {
-    /// Send the first row of `rows`, and go on when the load has begun.
+    /// Send the first row of `rows`, and return once the load has started.
     async fn begin(cluster: &Cluster, backend: &Node, table: &str, rows: &str) -> anyhow::Result<Open> {
         let number = AtomicU64::new(0);
         eventually("the load is open", Duration::from_secs(60), || async {
@@ -89,7 +89,7 @@ impl Open {
             );
             let first = rows.split_inclusive('\n').next().context("rows")?;
             stream.write_all(format!("{head}{first}").as_bytes()).await?;
-            // Another load gets the label only when that one has not begun; then the next label is tried.
+            // Probe with a second load. If it gets the label, the first had not started; retry with the next label.
             let other = StreamLoad::new(cluster.frontend(), "d", table).header("label", &label).send("").await?;
             ensure!(other["ExistingJobStatus"] == "RUNNING", "{other}");
             Ok(Open(stream))
@@ -97,7 +97,7 @@ impl Open {
         .await
     }
 
-    /// Send the rest; what the backend answers.
+    /// Send the remaining rows and return the backend's response.
     async fn end(mut self, rows: &str) -> anyhow::Result<String> {
         let rest: String = rows.split_inclusive('\n').skip(1).collect();
         self.0.write_all(rest.as_bytes()).await?;
@@ -114,7 +114,7 @@ fn plain(table: &str, replicas: u32) -> String {
     )
 }
 
-/// Tables of every kind, with rows: one and two replicas, a colocation group, one in the recycle bin.
+/// Create and load tables with one and two replicas, a colocation group, and a table in the recycle bin.
 async fn tables(cluster: &Cluster) -> Outcome {
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
@@ -134,7 +134,7 @@ async fn tables(cluster: &Cluster) -> Outcome {
     sql.run("DROP TABLE d.gone").await
 }
 
-/// The backends of each bucket of a table of the group.
+/// The backends of each bucket of a colocated table.
 async fn places(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<Vec<String>>> {
     let mut places: Vec<(u64, Vec<String>)> = Vec::new();
     for row in sql.query(&format!("SHOW TABLETS FROM {table}")).await? {
@@ -171,7 +171,7 @@ async fn a_backend_is_drained_while_loads_go_on_and_nothing_is_lost() -> Outcome
     ensure!(before.get("SystemDecommissioned") == "false" && before.get("TabletNum") != "0", "{before:?}");
     change(&cluster, "ALTER SYSTEM DECOMMISSION", "be-2").await?;
     until_gone(&cluster, "be-2").await?;
-    // Loads did not stop, and go on without it.
+    // Loads were not interrupted, and continue without the drained backend.
     cluster.node("be-2").kill();
     stop.store(true, Ordering::Relaxed);
     let mut sql = cluster.sql();
@@ -236,7 +236,7 @@ async fn an_open_load_is_waited_for_and_a_drain_is_called_off() -> Outcome {
     .await?;
     sql.run(&plain("new", 1)).await?;
     ensure!(tablets_on(&mut sql, "d.new", row.get("BackendId")).await? > 0, "it takes new tablets again");
-    // It can leave later, and others may hold what they held before.
+    // The backend can be decommissioned later, and the others may get back tablets that they held before.
     sql.run(&decommission("be-1")).await?;
     until_gone(&cluster, "be-1").await?;
     cluster.node("be-1").kill();
@@ -257,7 +257,7 @@ async fn a_leader_that_is_killed_in_the_middle_finishes_the_drain_when_it_is_bac
     cluster.crash("fe-1").await?;
     let row = shown(&cluster, "be-1").await?.context("it is listed while a load is open")?;
     ensure!(row.get("SystemDecommissioned") == "true", "{row:?}");
-    // Its client goes away; the load is given up at once or by its deadline.
+    // The client disconnects; the load is aborted immediately or at its deadline.
     drop(open);
     until_gone(&cluster, "be-1").await?;
     cluster.node("be-1").kill();
@@ -292,7 +292,7 @@ async fn a_table_gets_more_replicas_while_loads_go_on() -> Outcome {
     compare(&cluster, "d.t", loads + 1).await?;
     let error = sql.error("ALTER TABLE d.t MODIFY PARTITION (*) SET (\"replication_num\" = \"2\")").await?;
     ensure!(error.message.contains("reducing the replica count is not supported"), "{error:?}");
-    // One backend alone has all of it.
+    // A single backend now has all the rows.
     let before = fingerprint(&mut sql, "d.t").await?;
     cluster.node("be-1").kill();
     cluster.node("be-2").kill();

@@ -1,5 +1,5 @@
-//! Several data directories on one backend: a disk that fails costs only its replicas, which are made anew on another one, and a
-//! full disk leaves nothing half-made. Needs a user who may mount small file systems.
+//! Several data directories on one backend: a failed disk loses only its own replicas, which are rebuilt on another
+//! disk, and a full disk leaves no partial state. Requires permission to mount file systems.
 
 use anyhow::{Context, ensure};
 use coffer_tests::data::{create, fingerprint};
@@ -11,7 +11,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-/// Disks are looked at every few seconds, replicas every ten.
+/// General timeout. Disks are checked every few seconds, and replicas every ten.
 const LIMIT: Duration = Duration::from_secs(180);
 
 /// Two small disks for one backend, and its configuration.
@@ -38,7 +38,7 @@ async fn states(cluster: &Cluster, id: &str) -> anyhow::Result<Vec<String>> {
     Ok(rows.iter().map(|row| row.get("State").to_owned()).collect())
 }
 
-/// Wait until all replicas of `d.t` are well, and those of a backend lie in `dir`.
+/// Wait until all replicas of `d.t` are healthy and those of `backend` are in `dir`.
 async fn until_well(cluster: &Cluster, backend: &str, dir: Option<&Path>) -> Outcome {
     eventually("all replicas are well", LIMIT, || async {
         let rows = cluster.sql().query("SHOW TABLETS FROM d.t").await?;
@@ -80,12 +80,12 @@ async fn a_disk_that_turns_read_only_costs_only_its_replicas() -> Outcome {
     load(&cluster, "t", 1).await?;
     until_well(&cluster, &id, Some(&two.0)).await?;
     ensure!(cluster.node("be-1").log_tail().contains("its replicas are offline"), "the log says so");
-    // What was repaired holds all of it by itself.
+    // The repaired replicas alone hold all rows.
     cluster.node("be-2").kill();
     eventually("the other backend answers alone", LIMIT, || compare(&cluster, "d.t", 2)).await?;
     cluster.node("be-2").start()?;
 
-    // Also across a restart without the disk; then it comes back and takes new tablets.
+    // The disk stays offline across a restart; then it recovers and accepts new tablets.
     cluster.crash("be-1").await?;
     assert_eq!(states(&cluster, &id).await?, ["OFFLINE", "ONLINE"]);
     until_well(&cluster, &id, Some(&two.0)).await?;
@@ -128,7 +128,8 @@ async fn a_backend_without_a_working_disk_is_replaced() -> Outcome {
     Ok(())
 }
 
-/// A cluster with a backup of `d.t`, whose restore into `e` will be held at a state; the statement, and what it restores.
+/// A cluster with a backup of `d.t`, whose restore into `e` will be held at `state`. Also returns the RESTORE statement
+/// and the expected fingerprint.
 async fn saved(holds: &Path, backend: &str, state: &str) -> anyhow::Result<(Cluster, String, Vec<String>)> {
     let frontend = format!("job_hold_dir = {holds:?}");
     let cluster = Cluster::builder().brokers(0).config("be-1", backend).config("fe", &frontend).start().await?;
@@ -188,7 +189,7 @@ async fn a_restore_that_does_not_fit_names_the_disk_and_leaves_nothing() -> Outc
     let Some(([one, two], config)) = two_disks(parent.path(), test) else { return Ok(()) };
     let (cluster, restore, before) = saved(parent.path(), &config, "SNAPSHOTING").await?;
     let mut sql = cluster.sql();
-    // The disks fill up when it was just accepted.
+    // The disks fill up just after the restore is accepted.
     sql.run(&restore).await?;
     for disk in [&one, &two] {
         let (_, free) = coffer_stdx::fsx::space(&disk.0)?;
@@ -198,7 +199,8 @@ async fn a_restore_that_does_not_fit_names_the_disk_and_leaves_nothing() -> Outc
     let row = sql.job_end("SHOW RESTORE FROM e").await?;
     let message = row.get("Status");
     ensure!(message.contains("free or add space") && message.contains(&one.0.display().to_string()), "{row:?}");
-    // A megabyte is free on each, more than it needs. But that is kept free, so it is refused as soon as that is known.
+    // Each disk has 1 MB free, enough for the restore. But that space is reserved, so the restore is rejected once the
+    // frontend has the report.
     eventually("the frontend knows", LIMIT, || async {
         let row = backend(&cluster, "be-1").await?;
         let left = row.get("AvailCapacity").strip_suffix(" MB").and_then(|left| left.parse::<f64>().ok());
@@ -216,7 +218,7 @@ async fn a_restore_that_does_not_fit_names_the_disk_and_leaves_nothing() -> Outc
     })
     .await?;
     assert_eq!(fingerprint(&mut sql, "d.t").await?, before);
-    // With room again the same statement succeeds.
+    // With space freed, the same statement succeeds.
     [&one, &two].into_iter().try_for_each(|disk| std::fs::remove_file(disk.0.join("filler")))?;
     eventually("there is room again", LIMIT, || async { cluster.sql().run(&restore).await }).await?;
     sql.job_finished("SHOW RESTORE FROM e").await?;
@@ -238,7 +240,7 @@ async fn a_damaged_description_is_written_again_on_a_full_disk_too() -> Outcome 
     let cluster = Cluster::builder().brokers(0).config("be", &config).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
-    // Nobody else has the tablets.
+    // Use one replica, so that the tablets cannot be repaired from another backend.
     sql.run(&create("d.t", 2, 1)).await?;
     load(&cluster, "t", 0).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
@@ -304,7 +306,7 @@ async fn data_comes_back_from_the_recycle_bin_while_a_backend_is_full_and_dies()
         cluster.until_alive().await?;
         assert_eq!(keys(&cluster).await?, wanted);
     }
-    // It has both by itself, full as it is.
+    // The full backend alone can serve both versions of the partition.
     cluster.node("be-2").kill();
     for wanted in ["1 2 3", "1 2"] {
         sql.run("RECOVER PARTITION k FROM d.k").await?;

@@ -1,5 +1,5 @@
-//! Backends that are lost for good: dropped by force, or dead for longer than it is waited for them. Their replicas are made
-//! anew elsewhere, also across a kill -9 of the leader and while loads go on; what is too many is removed again.
+//! Permanently lost backends: dropped by force, or dead beyond the repair delay. Their replicas are rebuilt elsewhere,
+//! also across a kill -9 of the leader and during loads, and surplus replicas are removed.
 
 use anyhow::{Context, ensure};
 use coffer_tests::data::create;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How long anything may take on a busy machine.
+/// General timeout, allowing for a busy machine.
 const LIMIT: Duration = Duration::from_secs(240);
 
-/// Until all that was loaded is visible.
+/// Wait until all loaded rows are visible.
 async fn until_equal(cluster: &Cluster, table: &str, loads: u64) -> Outcome {
     eventually(&format!("all rows of {table} are visible"), LIMIT, || compare(cluster, table, loads)).await
 }
@@ -28,7 +28,7 @@ async fn create_and_load(cluster: &Cluster, tables: &[(&str, u32)]) -> Outcome {
     Ok(())
 }
 
-/// Tablets that lack replicas, and those without any.
+/// The numbers of under-replicated tablets and of tablets without any replica.
 async fn ill(sql: &mut Sql) -> anyhow::Result<(u64, u64)> {
     let rows = sql.query("SHOW PROC '/cluster_health/tablet_health'").await?;
     let total = rows.iter().find(|row| row.get("DbId") == "Total").context("a total")?;
@@ -52,7 +52,6 @@ async fn claimed(sql: &mut Sql, table: &str, backend: &str) -> anyhow::Result<BT
     here.map(|row| row.get("TabletId").parse().context("a number")).collect()
 }
 
-/// The tablets in the data directory of a backend.
 fn on_disk(node: &Node) -> anyhow::Result<BTreeSet<u64>> {
     let entries = std::fs::read_dir(node.data.join("data"))?.collect::<Result<Vec<_>, _>>()?;
     Ok(entries.iter().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect())
@@ -150,7 +149,7 @@ async fn a_backend_that_is_dead_for_long_is_replaced_while_loads_wait_for_it_and
     let dead = id_of(&cluster, "be-3").await?;
     let held = on_disk(cluster.node("be-3"))?;
     ensure!(!held.is_empty(), "it holds something");
-    // Rows that both replicas have, of which one dies, are committed and wait.
+    // Loads written to both replicas before one dies are committed, and wait to be published.
     cluster.node("be-3").kill();
     until_ill(&cluster, "the loss is seen", |(missing, _)| missing > 0).await?;
     until_ill(&cluster, "it is replaced", |found| found == (0, 0)).await?;

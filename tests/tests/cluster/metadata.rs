@@ -1,5 +1,5 @@
-//! The metadata of a frontend on bad days: kills during writes, torn and damaged files, and the means to look at it, carry it
-//! away and start again from it.
+//! Frontend metadata under faults: kills during writes, torn and damaged files, and the tools to dump, export and
+//! import it.
 
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const READY: Duration = Duration::from_secs(60);
 
-/// `coffer-fe` with the configuration of a frontend, doing something else than serving.
+/// Run an offline `coffer-fe` command with a frontend's configuration.
 async fn tool(node: &Node, arguments: &[&str]) -> anyhow::Result<Output> {
     let mut command = tokio::process::Command::new(&node.program);
     Ok(command.arg("--config").arg(&node.config).args(arguments).output().await?)
@@ -39,7 +39,6 @@ async fn databases(sql: &mut Sql) -> anyhow::Result<BTreeSet<String>> {
     Ok(sql.table("SHOW DATABASES").await?.into_iter().map(|mut row| row.remove(0)).collect())
 }
 
-/// The newest file of the log.
 fn newest_log(node: &Node) -> anyhow::Result<PathBuf> {
     let mut files: Vec<PathBuf> =
         std::fs::read_dir(node.data.join("log"))?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<_>>()?;
@@ -102,7 +101,7 @@ async fn a_torn_tail_is_cut_and_damage_stops_the_start_with_file_and_place() -> 
     node.kill();
     let path = newest_log(node)?;
     let good = std::fs::read(&path)?;
-    // Bytes behind the end that were never acknowledged, as a crash in the middle of a write leaves them.
+    // Append unacknowledged bytes after the last entry, as a crash during a write would.
     let end = good.iter().rposition(|byte| *byte != 0).map_or(0, |at| at + 1).next_multiple_of(8) + 64;
     let mut torn = good.clone();
     torn.resize(torn.len().max(end + 100), 0);
@@ -126,7 +125,7 @@ async fn a_torn_tail_is_cut_and_damage_stops_the_start_with_file_and_place() -> 
     let log = node.log_tail();
     assert!(log.contains(path.to_str().unwrap()) && log.contains("is damaged at byte "), "{log}");
     node.kill();
-    // Nothing was touched: with the byte back everything is there.
+    // The failed start changed nothing: with the byte restored, all data is present.
     assert_eq!(std::fs::read(&path)?, damaged);
     std::fs::write(&path, &good)?;
     node.start()?;
@@ -162,7 +161,7 @@ async fn metadata_is_dumped_exported_and_imported() -> Outcome {
     assert_eq!(export.status.code(), Some(0), "{}", said(&export));
     assert_eq!(tool(node, &["export", "--to", &file_name]).await?.status.code(), Some(1), "it overwrites");
 
-    // A damaged image is refused with its name, before anything is made of it.
+    // A damaged image is rejected with its file name before anything is created.
     let new_dir = cluster.dir().join("new-meta");
     let new_name = new_dir.display().to_string();
     let good = std::fs::read(&file)?;
@@ -179,7 +178,7 @@ async fn metadata_is_dumped_exported_and_imported() -> Outcome {
     assert_eq!(imported.status.code(), Some(0), "{}", said(&imported));
     assert_eq!(tool(node, &import).await?.status.code(), Some(1), "it imports into a directory that is not empty");
 
-    // A frontend starts from it, and finds its backend and broker again.
+    // A frontend starts from the imported metadata and reconnects to its backend and broker.
     let config = std::fs::read_to_string(&node.config)?;
     std::fs::write(&node.config, config.replace(&node.data.display().to_string(), &new_name))?;
     node.start()?;
@@ -214,7 +213,7 @@ async fn recovery_to_one_frontend_needs_to_be_confirmed() -> Outcome {
     assert!(databases(&mut sql).await?.contains("kept"));
     sql.run("CREATE DATABASE more").await?;
     node.kill();
-    // And once more, from a snapshot and a log behind it.
+    // Recover again, this time from a snapshot followed by log entries.
     assert_eq!(tool(node, &["recover-single", "--the-other-frontends-are-gone"]).await?.status.code(), Some(0));
     node.start()?;
     let there = databases(&mut ready(node).await?).await?;

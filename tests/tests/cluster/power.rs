@@ -1,7 +1,7 @@
-//! Losses of power: what a process was told to be durable is there, whatever the disk had not written yet. kill -9 alone
-//! shows no missing sync. What a disk keeps here is told in `tests/powercut/powercut.c`, whose model the first test tries.
+//! Power loss: acknowledged data must survive the loss of all unsynced writes, which kill -9 alone does not test.
+//! `tests/powercut/powercut.c` describes the disk model, and the first test checks it.
 //!
-//! `COFFER_POWER_ROUNDS` says how often the power goes at any moment, `COFFER_POWER_SEED` when and where.
+//! `COFFER_POWER_ROUNDS` sets the number of random power cuts; `COFFER_POWER_SEED` seeds their timing and victims.
 
 use anyhow::{Context, ensure};
 use coffer_tests::data::{create, fingerprint};
@@ -19,7 +19,7 @@ const ALL: [&str; 5] = ["fe-1", "be-1", "be-2", "be-3", "broker-1"];
 const BACKUP: &str = "SHOW BACKUP FROM d";
 const RESTORE: &str = "SHOW RESTORE FROM d";
 
-/// Files below a directory with what is in them, as `name=content`, in order.
+/// The files below a directory as sorted `name=content` strings.
 fn files(dir: &Path) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -42,8 +42,8 @@ fn a_disk_without_power_has_what_was_synced_and_no_more() -> Outcome {
     let disk = dir.path().join("disk");
     std::fs::create_dir(&disk)?;
     let power = Power::new(dir.path())?;
-    // Beside what is there before: a file `a`, and a directory `d` with `b`. Then what is done, and what is left of it when
-    // names came to the disk by themselves, and when they did not.
+    // Each case starts with a file `a` and a directory `d` that contains `b`. It lists the commands, then what survives
+    // if unsynced names reached the disk, and what survives if they did not.
     for (commands, names, neither) in [
         ("echo 2 > new", "a=1 d/ d/b=1 new=", "a=1 d/ d/b=1"),
         ("echo 2 > new; sync new", "a=1 d/ d/b=1 new=2", "a=1 d/ d/b=1 new=2"),
@@ -95,7 +95,7 @@ async fn restore(sql: &mut Sql, label: &str, table: &str) -> Outcome {
     sql.job_finished(RESTORE).await.map(|_| ())
 }
 
-/// No replica is reported bad, and all of `d.t` are at one version before long.
+/// Wait until no replica of `d.t` is reported bad and all have the same version.
 async fn replicas_are_well(cluster: &Cluster) -> Outcome {
     eventually("all replicas are at one version", LIMIT, || async {
         let rows = cluster.sql().query("SHOW TABLETS FROM d.t").await?;
@@ -155,13 +155,13 @@ fn number(name: &str, default: u64) -> anyhow::Result<u64> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().with_context(|| format!("{name} is no number")))
 }
 
-/// One of them, and another seed.
+/// Pick a pseudo-random element and advance the seed.
 fn pick<'a, T: ?Sized>(seed: &mut u64, from: &[&'a T]) -> &'a T {
     *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     from[(*seed >> 33) as usize % from.len()]
 }
 
-/// Cut the power while a job is in some state and loads go on. The job ends well, and all that was acknowledged is there.
+/// Cut the power during loads, with a job in a random state. The job must finish, and no acknowledged data may be lost.
 #[allow(clippy::print_stdout, reason = "what a test shows that is run with --nocapture")]
 async fn round(cluster: &Arc<Cluster>, holds: &Path, seed: &mut u64, round: u64, loads: &Arc<AtomicU64>) -> Outcome {
     let backup =

@@ -1,5 +1,4 @@
-//! Replicas that missed loads for good, were lost or were damaged become whole again from the others, and are never read
-//! before they are.
+//! Replicas that missed loads, were lost or were damaged are repaired from the others, and are never read until then.
 
 use anyhow::{Context, ensure};
 use coffer_tests::data::{create, csv, fingerprint};
@@ -10,7 +9,7 @@ use mysql_async::prelude::Queryable;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// A replica is looked at every ten seconds, and twice.
+/// Timeout for a repair. Replicas are checked every ten seconds, and a repair takes two checks.
 const REPAIR_LIMIT: Duration = Duration::from_secs(120);
 
 /// Wait until SHOW TABLETS shows every replica healthy and at the same version as its peers, with the rows it should have.
@@ -83,10 +82,10 @@ async fn a_replica_that_missed_loads_and_lost_a_tablet_is_copied_from_the_others
     cluster.node("be-2").start()?;
     cluster.until_alive().await?;
     until_equal(&cluster, 800).await?;
-    // Loads go on where the copy ended.
+    // New loads apply on top of the copied replica.
     load(&cluster, "three", 800).await?;
     until_equal(&cluster, 1_200).await?;
-    // It holds all of it by itself; after a restart too.
+    // The repaired backend alone holds all rows, also after a restart.
     cluster.crash("be-2").await?;
     until_equal(&cluster, 1_200).await?;
     let all = fingerprint(&mut cluster.sql(), "d.t").await?;
@@ -104,7 +103,7 @@ async fn damage_is_found_never_read_and_mended() -> Outcome {
     for tablet in &damaged {
         flip_a_bit(&rows_file(tablet)?)?;
     }
-    // A meta file that cannot be read is written again, or found at the next start.
+    // An unreadable meta file is rewritten, or detected at the next start.
     flip_a_bit(&tablets(&cluster.node("be-1").data)?[0].join("meta"))?;
     assert_eq!(fingerprint(&mut cluster.sql(), "d.t").await?, before, "the other replicas answer");
     cluster.crash("be-1").await?;
@@ -126,7 +125,7 @@ async fn damage_is_found_never_read_and_mended() -> Outcome {
     Ok(())
 }
 
-/// Damage these descriptions of tablets and kill the backend when it has written some of them again, but not all.
+/// Damage these tablet meta files, and kill the backend when it has rewritten some but not all of them.
 fn kill_while_it_mends(backend: &Node, metas: &[(PathBuf, Vec<u8>)]) -> Outcome {
     let until = Instant::now() + REPAIR_LIMIT;
     while Instant::now() < until {
@@ -139,7 +138,7 @@ fn kill_while_it_mends(backend: &Node, metas: &[(PathBuf, Vec<u8>)]) -> Outcome 
             let whole = |(path, good): &&(PathBuf, Vec<u8>)| std::fs::read(path).is_ok_and(|found| found == *good);
             match metas.iter().filter(whole).count() {
                 0 if Instant::now() < until => std::thread::sleep(Duration::from_millis(1)),
-                // Between two looks: once more.
+                // All files were rewritten between two polls; damage them again.
                 whole if whole == metas.len() => break,
                 _ => {
                     backend.kill();
@@ -171,7 +170,7 @@ async fn a_backend_may_die_while_it_writes_damaged_descriptions_again() -> Outco
         victim.start()?;
         cluster.until_alive().await?;
         assert_eq!(fingerprint(&mut cluster.sql(), "d.t").await?, before, "round {round}");
-        // What was not written again in time is copied from the others.
+        // Tablets whose meta file was not rewritten before the kill are copied from the other replicas.
         until_equal(&cluster, 400).await?;
     }
     for name in ["be-1", "be-3"] {
@@ -198,13 +197,13 @@ async fn loads_that_were_committed_while_backends_died_in_turn_become_visible_to
     }
     cluster.node("be-2").start()?;
     cluster.until_alive().await?;
-    // What be-2 missed lies on be-1 and be-3; with be-1 gone, no majority has it until be-2 is repaired.
+    // The loads that be-2 missed are on be-1 and be-3. With be-1 down, no majority has them until be-2 is repaired.
     cluster.node("be-1").kill();
     for row in 3..20 {
         sql.run(&format!("INSERT INTO d.t VALUES ({row})")).await?;
     }
     cluster.node("be-1").start()?;
-    // One after the other, with a new try every twenty seconds, they would take minutes.
+    // Publishing the loads one at a time, with a retry every twenty seconds, would take minutes.
     eventually("all rows are visible", REPAIR_LIMIT, || async {
         let found = cluster.sql().scalar("SELECT count(*) FROM d.t").await?;
         ensure!(found == "20", "{found}");
@@ -215,7 +214,7 @@ async fn loads_that_were_committed_while_backends_died_in_turn_become_visible_to
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_that_a_backup_meets_is_mended() -> Outcome {
-    // Nothing else looks at the files: no scrub in the first hour, no query.
+    // Only the backup reads the files: there is no query, and no scrub in the first hour.
     let cluster = Cluster::builder().backends(2).brokers(1).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
@@ -248,12 +247,12 @@ async fn a_backend_that_hangs_holds_up_no_load() -> Outcome {
     sql.run("CREATE DATABASE d").await?;
     sql.run(&create("d.t", 2, 3)).await?;
     cluster.node("be-3").pause()?;
-    // More than waits in queues for one backend.
+    // Load more data than the queues for one backend can buffer.
     let load = StreamLoad::new(cluster.frontend(), "d", "t");
     let answer = load.send(csv(9, 1_000_000, LARGE)).await?;
     ensure!(answer["Status"] == "Success" || answer["Status"] == "Publish Timeout", "{answer}");
     for number in 0..3 {
-        // Less than it takes to notice that a connection is dead.
+        // This timeout is shorter than the time needed to detect a dead connection.
         let load = StreamLoad::new(cluster.leader().await?, "d", "t").header("timeout", "15");
         let answer = load.send(csv(number, number * 100, 100)).await?;
         ensure!(answer["Status"] == "Success" || answer["Status"] == "Publish Timeout", "{answer}");
@@ -294,7 +293,7 @@ async fn a_query_goes_on_at_the_other_replica_when_its_backend_is_killed() -> Ou
         ensure!(v == wide, "row {k}: {v}");
         (count, sum) = (count + 1, sum + k);
         if count == 1 {
-            // All that is on the way is less than the table.
+            // The table is larger than all buffers in flight, so the backend is still scanning when it is killed.
             let mut reading = Vec::new();
             for backend in cluster.of("be-") {
                 reading.push((sent(backend).await?, backend));

@@ -1,10 +1,10 @@
-//! kill -9 of every process between any two statements of the tour: nothing is lost.
+//! kill -9 of each process between any two statements of the tour loses no data.
 
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::http::StreamLoad;
 use coffer_tests::{Cluster, Outcome};
 
-/// The tour; `hurt` happens after every statement.
+/// Run the tour, crashing `victim` after every statement.
 async fn tour(cluster: &Cluster, victim: &str) -> Outcome {
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
@@ -25,7 +25,7 @@ async fn tour(cluster: &Cluster, victim: &str) -> Outcome {
     let location = cluster.location("r");
     sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"")).await?;
     cluster.crash(victim).await?;
-    // The crash meets the job wherever it is just then.
+    // The crash hits the job in whatever state it has reached.
     cluster.sql().run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     cluster.crash(victim).await?;
     let mut sql = cluster.sql();

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Output;
 use tokio::process::Command;
 
-/// A cluster directory that is always brought down.
+/// A local cluster's directory. The cluster is shut down on drop.
 struct Local {
     dir: tempfile::TempDir,
     port_base: String,
@@ -70,7 +70,7 @@ async fn a_local_cluster_gets_certificates_and_is_looked_at_over_tls() -> Outcom
     local.must("stop", &[]).await?;
     let certificates = local.dir.path().join("certs");
     let mut make = Command::new(program("cofferctl")?);
-    // They are good for now, and end soon.
+    // The certificates are valid now but expire soon.
     make.args(["certs", "--days", "20", "--host", "here=127.0.0.1,localhost", "--dir"]);
     let made = make.arg(&certificates).output().await?;
     anyhow::ensure!(made.status.success(), "{}", text(&made));
@@ -169,7 +169,6 @@ async fn a_taken_port_is_named_with_who_has_it() -> Outcome {
     Ok(())
 }
 
-/// Ask a process to end.
 fn signal(pid: u32, signal: rustix::process::Signal) -> Outcome {
     let pid = rustix::process::Pid::from_raw(i32::try_from(pid)?).context("pid")?;
     Ok(rustix::process::kill_process(pid, signal)?)
@@ -202,7 +201,7 @@ async fn an_interrupted_up_stops_what_it_started() -> Outcome {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_measurement_that_is_terminated_leaves_no_broker() -> Outcome {
     let dir = tempfile::tempdir()?;
-    // Nothing its broker serves: it waits for that, with its broker running.
+    // The benchmark's broker may not serve this location, so the benchmark keeps waiting with the broker running.
     let storage = tempfile::tempdir()?;
     let bench = Command::new(program("cofferctl")?)
         .args(["bench", "store", "--files", "1", "--size", "1KiB", "--small", "0", "--many-streams", "0", "--dir"])
@@ -241,7 +240,7 @@ async fn a_quickstart_of_no_size_begins_nothing() -> Outcome {
     let script = coffer_tests::crate_dir().join("../deploy/quickstart");
     for scale in ["abc", "0", "1001", "-1", "1e3"] {
         let mut run = Command::new(&script);
-        // Were anything built or started, it would fail on these binaries.
+        // The binary directory does not exist, so any attempt to build or start something would fail.
         run.env("COFFER_BIN_DIR", "/nonexistent").args(["--scale", scale, "--dir"]).arg(local.dir());
         let output = run.output().await?;
         assert_eq!(output.status.code(), Some(2), "{output:?}");

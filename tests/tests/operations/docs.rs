@@ -1,5 +1,5 @@
-//! The manual is true: the examples of `docs/sql` and of the task pages run against a cluster, and `docs/metrics.md` lists
-//! exactly what the three processes export.
+//! Checks the manual: the examples in `docs/sql` and the task pages run against a cluster, and `docs/metrics.md` lists
+//! exactly the metrics that the three processes export.
 
 use anyhow::Context;
 use coffer_tests::cluster::{BROKER, READY_LIMIT};
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 const LABEL: &str = "sunday";
-/// What examples say for the timestamp of that backup, and for the number of a connection.
+/// Placeholders that the examples use for the backup's timestamp and for a connection id.
 const TIMESTAMP: &str = "2026-11-22-16-18-12";
 const CONNECTION: &str = "42";
 
@@ -18,7 +18,7 @@ fn docs() -> PathBuf {
     coffer_tests::crate_dir().join("../docs")
 }
 
-/// What every example finds: `shop.sales` with rows, a backup `sunday` of it in `safe`, a user, a role.
+/// Create the fixture of every example: `shop.sales` with rows, its backup `sunday` in `safe`, a user and a role.
 async fn world(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<String> {
     root.run("CREATE DATABASE IF NOT EXISTS shop").await?;
     // A schedule from the previous page must not keep the database busy.
@@ -42,7 +42,7 @@ async fn world(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<String> {
         root.run(gone).await?;
     }
     let stranger = |row: &&coffer_tests::mysql::Row| row.get("Host") != "127.0.0.1";
-    // A decommissioned one leaves by itself.
+    // A decommissioned backend is removed automatically.
     let stays = |row: &&coffer_tests::mysql::Row| row.get("SystemDecommissioned") == "false";
     for backend in root.query("SHOW BACKENDS").await?.iter().filter(stranger).filter(stays) {
         let (host, port) = (backend.get("Host"), backend.get("HeartbeatPort"));
@@ -78,7 +78,7 @@ async fn world(cluster: &Cluster, root: &mut Sql) -> anyhow::Result<String> {
     Ok(row.get("Timestamp").split('\n').next().unwrap_or_default().to_owned())
 }
 
-/// Blocks of the example section: the fence's words, and what is inside.
+/// The language and body of each code block in the Example section.
 fn blocks(text: &str) -> Vec<(String, String)> {
     fenced(text.split_once("\n## Example\n").map_or("", |(_, section)| section))
 }
@@ -117,7 +117,7 @@ async fn run(cluster: &Cluster, root: &mut Sql, (fence, statement): (&str, &str)
     Ok(())
 }
 
-/// An example for a shell, with the cluster's address, beside a file to load.
+/// Run a shell example with the cluster's address, in a directory that has a file to load.
 async fn shell(cluster: &Cluster, text: &str) -> Outcome {
     std::fs::write(cluster.dir().join("sales.csv"), "2026-01-15|1|Oslo|19.90\n2026-02-03|3|\\N|7.25\n")?;
     let text = text.replace("127.0.0.1:8030", &cluster.frontend().http);
@@ -148,7 +148,7 @@ async fn every_example_of_the_reference_works() -> Outcome {
         for (fence, body) in blocks(&text) {
             let outcome = match fence.as_str() {
                 "sh" => shell(&cluster, &body).await,
-                // Needs a store that this cluster has not: the parser's own test reads it, the next one runs it on S3.
+                // This example needs a store that this cluster lacks; the parser's tests and the S3 test cover it.
                 "sql parse" => continue,
                 _ => {
                     let mut outcome = Ok(());
@@ -310,7 +310,7 @@ async fn wait_for_other_jobs(cluster: &Cluster) -> Outcome {
     .await
 }
 
-/// With address, bucket and keys of the server that `tests/run` starts.
+/// Runs the S3 examples with the address, bucket and keys of the server that `tests/run` starts.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_for_s3_work() -> Outcome {
     let Some(s3) = S3::of("docs::the_examples_for_s3_work") else { return Ok(()) };
@@ -336,7 +336,7 @@ async fn the_examples_for_s3_work() -> Outcome {
     Ok(())
 }
 
-/// Name to type and help, as Prometheus sees a page.
+/// The type and help text of each metric on a page, by name.
 fn exported(page: &str) -> BTreeMap<String, (String, String)> {
     let mut found: BTreeMap<String, (String, String)> = BTreeMap::new();
     for line in page.lines() {
@@ -350,7 +350,7 @@ fn exported(page: &str) -> BTreeMap<String, (String, String)> {
     found
 }
 
-/// What Prometheus itself says about a page of metrics; skipped by name where `tests/servers/promtool` did not find it.
+/// Check a metrics page with promtool. Reported as skipped if `tests/servers/promtool` does not find it.
 fn promtool(name: &str, page: &str) -> Outcome {
     use std::io::Write;
     use std::process::{Command, Stdio};
@@ -377,7 +377,7 @@ fn promtool(name: &str, page: &str) -> Outcome {
 async fn the_list_of_metrics_is_the_list_of_metrics() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut root = cluster.sql();
-    // Every metric with labels shows once something happened.
+    // Metrics with labels appear only after some activity.
     world(&cluster, &mut root).await?;
     root.run("SELECT * FROM shop.sales").await?;
     root.run("CREATE BACKUP SCHEDULE weekly FOR DATABASE shop TO safe EVERY 1 WEEK").await?;
@@ -394,7 +394,7 @@ async fn the_list_of_metrics_is_the_list_of_metrics() -> Outcome {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
         listed.insert(cells[0].trim_matches('`').to_owned(), (cells[1].to_owned(), cells[2].to_owned()));
     }
-    // Alarms and the text speak of no others.
+    // The alerts and the prose mention no unlisted metric.
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     for word in words.filter(|word| word.starts_with("coffer_")) {
         anyhow::ensure!(listed.contains_key(word), "docs/metrics.md speaks of {word}, which is not in its list");
@@ -417,7 +417,7 @@ async fn the_list_of_metrics_is_the_list_of_metrics() -> Outcome {
     Ok(())
 }
 
-/// Prometheus with the shipped alert rules and the configuration of the page, except for addresses and paths.
+/// Runs Prometheus with the shipped alert rules and the documented configuration, changing only addresses and paths.
 #[tokio::test(flavor = "multi_thread")]
 async fn prometheus_reaches_all_three_processes_with_the_token() -> Outcome {
     let test = "docs::prometheus_reaches_all_three_processes_with_the_token";
@@ -477,13 +477,13 @@ async fn prometheus_reaches_all_three_processes_with_the_token() -> Outcome {
     reached.with_context(|| std::fs::read_to_string(dir.path().join("log")).unwrap_or_default())
 }
 
-/// The pages that name the tests of backup and restore: every file that they name is there, and has the tests named of it.
+/// Every file that `tests/COVERAGE.md` names must exist and contain the tests listed for it.
 #[test]
 fn tests_that_pages_name_exist() -> Outcome {
     let root = coffer_tests::crate_dir().join("..");
     let read = |path: &str| std::fs::read_to_string(root.join(path)).with_context(|| path.to_owned());
     let legend = read("tests/COVERAGE.md")?;
-    // "`path` (*name*)"
+    // Parse the legend entries, which have the form "`path` (*name*)".
     let mut short: BTreeMap<&str, &str> = BTreeMap::new();
     for (before, name) in legend.split("(*").zip(legend.split("(*").skip(1)) {
         let path = before.trim_end().trim_end_matches('`').rsplit('`').next().unwrap_or_default();
@@ -493,7 +493,7 @@ fn tests_that_pages_name_exist() -> Outcome {
     let mut named = 0;
     for (page, text) in [("tests/COVERAGE.md", &legend)] {
         let pieces: Vec<&str> = text.split('`').collect();
-        // Of "`path` `test`, `test`" or "name `test`, `test`", until the text speaks of something else.
+        // The source of the current file in "`path` `test`, `test`" or "name `test`, `test`"; reset by any other text.
         let mut code: Option<String> = None;
         for pair in pieces.chunks_exact(2) {
             let (between, quoted) = (pair[0], pair[1]);

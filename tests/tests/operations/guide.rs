@@ -1,5 +1,5 @@
-//! Commands of the guides that go to other machines. Here each machine is a directory: `ssh` runs in it what it is
-//! told, `scp` copies into it, and `chown` notes who would own what.
+//! Tests the guides' commands that act on other machines. Each machine is simulated by a directory: a mock `ssh` runs
+//! commands in it, `scp` copies into it, and `chown` records the ownership.
 
 use anyhow::Context;
 use coffer_tests::Outcome;
@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// Those of the guide.
+/// The machine names that the guide uses.
 const MACHINES: [&str; 11] = ["fe1", "fe2", "fe3", "be1", "be2", "be3", "be4", "be5", "br1", "br2", "prom"];
 
 const SSH: &str = r#"#!/bin/sh
@@ -31,7 +31,7 @@ const CHOWN: &str = r#"#!/bin/sh
 echo "$MACHINE $*" >>"$WORLD/owners"
 "#;
 
-/// All machines; commands are given at the first.
+/// All simulated machines; commands are run on the first.
 struct World(tempfile::TempDir);
 
 impl World {
@@ -70,7 +70,7 @@ fn page(path: &str) -> anyhow::Result<String> {
     std::fs::read_to_string(coffer_tests::crate_dir().join("..").join(path)).with_context(|| path.to_owned())
 }
 
-/// Commands behind `$`, with the lines that go on with them.
+/// The commands after `$` prompts, with their continuation lines.
 fn commands(page: &str) -> Vec<String> {
     let mut found: Vec<String> = Vec::new();
     let mut goes_on = false;
@@ -91,7 +91,7 @@ fn commands(page: &str) -> Vec<String> {
     found
 }
 
-/// One test, because a script that another thread's child still has open for writing cannot be run.
+/// A single test, because a script cannot be run while another thread's child has it open for writing.
 #[test]
 fn what_goes_to_other_machines_gets_there() -> Outcome {
     let world = World::new()?;

@@ -23,7 +23,7 @@ impl Importer {
         Ok(Importer { from, to, dir: tempfile::tempdir()? })
     }
 
-    /// `options` are separated by spaces.
+    /// Build the import command; `options` are separated by spaces.
     fn command(&self, options: &str) -> Result<Command> {
         let mut command = Command::new(program("cofferctl")?);
         command.args(["import", "--output", "json", "--from", &self.from, "--to", &self.to]);
@@ -31,7 +31,7 @@ impl Importer {
         Ok(command)
     }
 
-    /// The tables of the report of a run that must end with this exit code.
+    /// Run an import, check its exit code, and return the tables of its report.
     async fn run(&self, options: &str, code: i32) -> Result<Value> {
         let output = self.command(options)?.output().await?;
         let text = String::from_utf8_lossy(&output.stderr);
@@ -40,7 +40,7 @@ impl Importer {
     }
 }
 
-/// A table's report has this status, and its reason or notes have each of these texts.
+/// Assert that a table's report has this status, and that its reason or notes contain each of these texts.
 #[track_caller]
 fn assert_table(table: &Value, status: &str, texts: &[&str]) {
     assert_eq!(table["status"], status, "{table:#}");

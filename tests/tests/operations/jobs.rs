@@ -6,7 +6,7 @@ use coffer_tests::{Cluster, Outcome};
 use serde_json::Value;
 use tokio::process::Command;
 
-/// The exit code, standard output and standard error.
+/// Run cofferctl, and return its exit code, standard output and standard error.
 async fn cofferctl(cluster: &Cluster, line: &str) -> anyhow::Result<(i32, String, String)> {
     let mut command = Command::new(program("cofferctl")?);
     command.args(line.split(' ')).args(["--mysql", &cluster.frontend().mysql, "--repository", "r"]);

@@ -1,5 +1,5 @@
-//! Packages and units on a machine with a running systemd: `tests/deploy/machine` tells the story. Skipped by name where
-//! such a machine cannot be booted (`tests/servers/machine` says what it needs).
+//! Runs `tests/deploy/machine`, which tests the packages and units on a machine with systemd. Reported as skipped if no
+//! such machine can be booted (`tests/servers/machine` lists the requirements).
 
 use coffer_tests::Outcome;
 use coffer_tests::node::program;

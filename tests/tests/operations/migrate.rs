@@ -16,12 +16,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::process::Command;
 
-/// How long a step may take on a busy machine.
+/// Timeout for one step, allowing for a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// A file there that is named after a state holds the jobs of both clusters in it.
+/// The directory of hold files. A file named after a state holds both clusters' jobs in that state.
 const HOLDS: &str = "holds";
 
-/// Two clusters and where the migration keeps its state.
+/// Two clusters and the migration's state directory.
 struct Move {
     source: Cluster,
     target: Cluster,
@@ -29,14 +29,14 @@ struct Move {
 }
 
 impl Move {
-    /// Through a directory that the brokers of both clusters see.
+    /// Set up a migration through a directory that the brokers of both clusters can access.
     async fn through(place: &Path) -> anyhow::Result<Move> {
         let location = format!("file://{}", place.join("r").display());
         let create = format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"");
         Move::new(&create, Some(place)).await
     }
 
-    /// Both clusters, the source with two tables and a view, both with the repository.
+    /// Start both clusters with the repository, and create two tables and a view on the source.
     async fn new(create_repository: &str, local_root: Option<&Path>) -> anyhow::Result<Move> {
         let dir = tempfile::tempdir()?;
         let holds = dir.path().join(HOLDS);
@@ -52,7 +52,7 @@ impl Move {
         let mut sql = source.sql();
         sql.run("CREATE DATABASE shop").await?;
         for table in ["sales", "stock"] {
-            // A restore keeps no colocation, and says so.
+            // A restore drops the colocation property, with a warning.
             let properties = format!("\"colocate_with\" = \"{table}\", \"replication_num\"");
             sql.run(&create(&format!("shop.{table}"), 2, 2).replace("\"replication_num\"", &properties)).await?;
             StreamLoad::new(source.frontend(), "shop", table).must_succeed(csv(5, 0, 3_000)).await?;
@@ -119,7 +119,7 @@ impl Loader {
         Loader { stop, loads, task }
     }
 
-    /// Return when `more` further loads succeeded.
+    /// Wait until `more` further loads have succeeded.
     async fn went_on(&self, more: u64) -> Outcome {
         let wanted = self.loads.load(Ordering::Relaxed) + more;
         eventually("loads go on", LIMIT, || async {
@@ -140,12 +140,12 @@ fn said(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// Migrate while the source is loaded; then look again, and again when the loads have ended.
+/// Migrate while the source is being loaded, then compare again during the loads and after they have stopped.
 async fn migrate(moving: &Move) -> Outcome {
     let loader = Loader::start(&moving.source);
     loader.went_on(1).await?;
     let output = moving.run(&[]).await?;
-    // Whether a load came between snapshot and comparison is a race; that nothing differs is not.
+    // A load may or may not land between the snapshot and the comparison, but nothing may differ.
     assert!(matches!(output.status.code(), Some(0 | 3)), "{:?} {}", output.status, said(&output));
     loader.went_on(1).await?;
     let output = moving.run(&[]).await?;
@@ -194,7 +194,7 @@ async fn a_database_moves_is_interrupted_and_goes_on() -> Outcome {
     }
     assert!(!moving.path("state.json").exists() && moving.target.sql().query("SHOW BACKUP FROM shop").await.is_err());
 
-    // Killed as soon as it noted that it begins.
+    // Kill the tool as soon as it has written its state file.
     let mut killed = moving.command(&[])?.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     eventually("a migration begins", LIMIT, || async {
         anyhow::ensure!(moving.path("state.json").exists(), "no state yet");
@@ -209,10 +209,10 @@ async fn a_database_moves_is_interrupted_and_goes_on() -> Outcome {
         assert!(!std::fs::read_to_string(moving.path(file))?.contains("sesam"), "{file}");
     }
 
-    // Who may not do all of it does nothing.
+    // An account without all required privileges is rejected before any change.
     let output = moving.command_in(Path::new("other"), "reader", &["--tables", "stock"])?.output().await?;
     assert!(output.status.code() == Some(2) && said(&output).contains("needs ADMIN"), "{}", said(&output));
-    // Nothing is moved onto what is there.
+    // Existing tables at the target are not overwritten.
     let output = moving.command_in(Path::new("other"), "mover", &["--tables", "stock"])?.output().await?;
     assert!(
         output.status.code() == Some(2) && said(&output).contains("in the way at the target: stock"),
@@ -222,7 +222,7 @@ async fn a_database_moves_is_interrupted_and_goes_on() -> Outcome {
     let output = moving.run(&["--tables", "stock"]).await?;
     assert!(output.status.code() == Some(2) && said(&output).contains("another migration"), "{}", said(&output));
 
-    // What was made after the plan did not move, and shows.
+    // Objects created after the plan are not migrated, and the report lists them.
     let mut source = moving.source.sql();
     source.run(&create("shop.later", 2, 2)).await?;
     source.run("CREATE VIEW shop.seen_later AS SELECT id FROM shop.later").await?;
@@ -231,7 +231,7 @@ async fn a_database_moves_is_interrupted_and_goes_on() -> Outcome {
         assert!(output.status.code() == Some(3) && said(&output).contains(later), "{}", said(&output));
     }
 
-    // A target that somebody changed is a failure, and so is a table that is gone.
+    // A modified target is a failure, and so is a dropped table.
     let mut target = moving.target.sql();
     target.run("TRUNCATE TABLE shop.stock PARTITION (p01)").await?;
     let output = moving.run(&["--output", "json"]).await?;
@@ -241,13 +241,13 @@ async fn a_database_moves_is_interrupted_and_goes_on() -> Outcome {
     let output = moving.run(&[]).await?;
     assert!(output.status.code() == Some(1) && said(&output).contains("MISSING"), "{}", said(&output));
 
-    // A table moves anew in the way that the report advises.
+    // Migrate one table again, as the report advises.
     let output = moving.command_in(Path::new("other"), "mover", &["--tables", "stock"])?.output().await?;
     assert!(output.status.success() && said(&output).contains("ALL EQUAL"), "{}", said(&output));
     Ok(())
 }
 
-/// Whoever follows a job may die: the job goes on, and the next run follows it, or finds that it is done.
+/// Jobs continue if the tool dies. The next run waits for the job, or finds that it has finished.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_migration_that_dies_beside_its_jobs_goes_on_with_them() -> Outcome {
     let place = tempfile::tempdir()?;
@@ -262,7 +262,7 @@ async fn a_migration_that_dies_beside_its_jobs_goes_on_with_them() -> Outcome {
         eventually("the migration tells how far its job is", LIMIT, || async {
             let text = std::fs::read_to_string(&told)?;
             let line = text.lines().find(|line| line.starts_with(&format!("{job}: {state}, ")));
-            // So many bytes of so many.
+            // The progress line shows bytes done and total bytes.
             anyhow::ensure!(line.is_some_and(|line| line.contains("B of ")), "{text}");
             Ok(())
         })
@@ -283,7 +283,7 @@ async fn a_migration_that_dies_beside_its_jobs_goes_on_with_them() -> Outcome {
     for job in ["backup", "restore"] {
         assert!(report[job]["bytes"].as_u64() > Some(0), "{report}");
     }
-    // As if nobody had seen the restore end.
+    // Simulate a crash before the end of the restore was recorded.
     std::fs::write(moving.path("state.json"), interrupted)?;
     changes_are_laid_to_the_side_that_made_them(&moving).await?;
     assert_eq!(moving.report()?["restore"], report["restore"]);

@@ -1,4 +1,4 @@
-//! cofferctl as operators run it against a deployment: doctor, completion, help, exit codes, nothing but text in a pipe.
+//! cofferctl against a deployment: doctor, completion, help, exit codes, and plain text output to a pipe.
 
 use anyhow::{Context, ensure};
 use coffer_tests::data::{create, csv};
@@ -10,14 +10,14 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 use tokio::process::Command;
 
-/// How long a dead process may take until a frontend says so.
+/// Timeout for a frontend to report a dead process.
 const NOTICE_LIMIT: Duration = Duration::from_secs(60);
 
 async fn cofferctl(args: &[&str]) -> anyhow::Result<Output> {
     Ok(Command::new(program("cofferctl")?).args(args).output().await?)
 }
 
-/// The findings of a doctor, and its exit code.
+/// Run `cofferctl doctor`, and return its exit code and findings.
 async fn doctor(mysql: &str, more: &[&str]) -> anyhow::Result<(Option<i32>, Vec<Value>)> {
     let none = tempfile::tempdir()?;
     let config = none.path().to_str().context("a path")?;
@@ -42,13 +42,13 @@ async fn the_doctor_finds_what_is_ill_and_nothing_else() -> Outcome {
     sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"")).await?;
     let mysql = cluster.frontend().mysql.clone();
 
-    // A machine that is busy may be too slow for one look.
+    // Retry, because a probe may time out on a busy machine.
     eventually("the doctor finds everything well", NOTICE_LIMIT, || async {
         let (code, findings) = doctor(&mysql, &[]).await?;
         let problems: Vec<&Value> = findings.iter().filter(|finding| finding["level"] == "problem").collect();
         let full_disk = problems.iter().all(|finding| finding["check"] == "disks");
         anyhow::ensure!(full_disk && code == Some(i32::from(!problems.is_empty())), "{code:?} {problems:?}");
-        // Three of the frontend, two of each backend, one of the broker; one clock for each of them.
+        // Ports: three for the frontend, two per backend and one for the broker. Clocks: one per process.
         let well = |check: &str| with(&findings, check, "ok").len();
         anyhow::ensure!((well("ports"), well("clocks")) == (8, 4), "{findings:?}");
         anyhow::ensure!((well("versions"), well("brokers")) == (1, 1), "{findings:?}");
@@ -89,7 +89,7 @@ async fn every_process_says_whether_it_is_ready() -> Outcome {
         let (code, text) = coffer_tests::http::get(node, "/api/ready").await?;
         assert!(code.is_success() && text.contains("ready"), "{}: {code} {text}", node.name);
     }
-    // Without a leader a frontend lives, but answers nothing: it must not be restarted for that.
+    // A frontend without a leader is alive but not ready, so that a supervisor does not restart it.
     let leader = cluster.leader().await?;
     let left = cluster.of("fe-").find(|node| node.name != leader.name).context("another frontend")?;
     leader.kill();
@@ -121,7 +121,7 @@ async fn habits_of_a_shell() -> Outcome {
         let text = String::from_utf8(output.stdout)?;
         assert!(output.status.success() && text.contains(word) && text.contains("doctor"), "{shell}: {text}");
     }
-    // The shell itself takes it and completes.
+    // Bash loads the script and completes a command.
     let script = format!(
         "source <({} completion bash); COMP_WORDS=(cofferctl doc); COMP_CWORD=1; \
          _cofferctl cofferctl doc cofferctl; echo \"${{COMPREPLY[*]}}\"",
@@ -145,7 +145,7 @@ async fn habits_of_a_shell() -> Outcome {
         assert!(!shown.is_empty() && !shown.contains(&0x1b), "{args:?} {}", String::from_utf8_lossy(&shown));
     }
 
-    // On a terminal, which `script` gives it, a problem is red, unless somebody wants no colours.
+    // On a terminal, which `script` provides, problems are red unless NO_COLOR is set.
     let doctor = format!("{} doctor --mysql 127.0.0.1:1 --config-dir {empty}", program("cofferctl")?.display());
     for (unwanted, red) in [(None, true), (Some("1"), false)] {
         let mut terminal = Command::new("script");
@@ -203,7 +203,7 @@ async fn changed_options_take_effect_at_once() -> Outcome {
     sql.run("ADMIN SET BACKEND CONFIG (\"stream_load_max_mib\" = \"64\")").await?;
     load.must_succeed(rows).await?;
 
-    // A backup that a limit of the broker holds up goes on when the limit is lifted. At the limit it would take days.
+    // A backup throttled by the broker's limit speeds up when the limit is lifted. At the limit it would take days.
     let location = cluster.location("r");
     sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"")).await?;
     let set = |limit: &str| format!("ADMIN SET BROKER CONFIG (\"max_upload_bytes_per_second\" = \"{limit}\")");
@@ -222,7 +222,6 @@ async fn changed_options_take_effect_at_once() -> Outcome {
     sql.run(&set("0")).await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
 
-    // How much the processes note in their logs.
     for (kind, node) in [("FRONTEND", "fe-1"), ("BACKEND", "be-1"), ("BROKER", "broker-1")] {
         let log = &cluster.node(node).log;
         assert!(!std::fs::read_to_string(log)?.contains("DEBUG"), "{node} begins with details");
@@ -262,14 +261,14 @@ async fn options_of_the_leader_are_set_at_any_frontend() -> Outcome {
     );
     assert_eq!(following.scalar("SELECT @@port").await?, follower.mysql.rsplit(':').next().unwrap_or_default());
 
-    // How much is noted is of each process.
+    // The log level is set per process.
     following.run("ADMIN SET FRONTEND CONFIG ('log.level' = 'debug')").await?;
     let shown = leading.query("ADMIN SHOW FRONTEND CONFIG LIKE 'log.level'").await?;
     assert!(shown[0].get("Value") != "debug" && shown[0].get("MasterOnly") == "false", "{shown:?}");
     let mixed = following.error("ADMIN SET FRONTEND CONFIG ('log.level' = 'info', 'job_timeout_s' = '9')").await?;
     assert!(mixed.message.contains("a separate statement"), "{}", mixed.message);
 
-    // Old test suites set this before they begin.
+    // Old test suites set this option, so it is accepted with a warning.
     following.run("ADMIN SET FRONTEND CONFIG ('ignore_backup_not_support_table_type' = 'true')").await?;
     let warnings = following.table("SHOW WARNINGS").await?;
     assert!(warnings[0][2].contains("changes nothing"), "{warnings:?}");
@@ -292,7 +291,7 @@ async fn a_backup_is_followed_through_the_logs_by_its_id() -> Outcome {
     for (node, steps) in [
         ("fe-1", vec!["PENDING".to_owned(), "SAVE_META".to_owned(), "FINISHED".to_owned()]),
         ("be-1", ["snapshot", "upload"].map(|kind| format!("{kind}/{job}/")).to_vec()),
-        // What the backend sent, and what the frontend did.
+        // The broker logs both the backend's upload and the frontend's writes.
         ("broker-1", ["upload", "meta", "info"].map(|kind| format!("{kind}/{job}")).to_vec()),
     ] {
         let log = std::fs::read_to_string(&cluster.node(node).log)?;
@@ -301,7 +300,7 @@ async fn a_backup_is_followed_through_the_logs_by_its_id() -> Outcome {
             assert!(of_job.iter().any(|line| line.contains(&step)), "{node} {step}: {of_job:#?}");
         }
     }
-    // With details a backend names the tablets of each task.
+    // At debug level, a backend logs the tablets of each task.
     let tablets = sql.query("SHOW TABLETS FROM d.t WHERE VERSION = 2").await?;
     let tablet = tablets.first().context("a tablet with rows")?.get("TabletId");
     let log = std::fs::read_to_string(&cluster.node("be-1").log)?;

@@ -49,7 +49,6 @@ const AFTER_THE_BASE: [&str; 9] = [
     "INSERT INTO sums VALUES ('oslo', 1, 1000, 9, 9.5, 'new', NULL), ('turku', 3, 1, 9, NULL, NULL, NULL)",
 ];
 
-/// One run of the tool.
 #[derive(Debug)]
 struct Run {
     code: i32,
@@ -94,7 +93,7 @@ impl Tool {
         tool
     }
 
-    /// `words` are separated by spaces.
+    /// Run the tool; `words` are separated by spaces.
     async fn run(&self, words: &str) -> anyhow::Result<Run> {
         let mut command = Command::new(program("cofferctl")?);
         command.arg("repository").args(words.split(' ')).args(&self.options).kill_on_drop(true);
@@ -160,7 +159,7 @@ fn each<'a>(list: &'a Value, field: &str) -> Vec<&'a str> {
     list.as_array().into_iter().flatten().map(|item| item[field].as_str().unwrap_or("null")).collect()
 }
 
-/// DuckDB finds the cluster's columns and rows in each exported table.
+/// Check with DuckDB that each exported table has the cluster's columns and rows.
 async fn compare_rows(sql: &mut Sql, to: &Path, export: &Value) -> Outcome {
     let objects = export["objects"].as_array().context("objects")?.iter();
     let tables: Vec<&Value> = objects.filter(|item| item["kind"] == "table").collect();
@@ -184,7 +183,7 @@ async fn compare_rows(sql: &mut Sql, to: &Path, export: &Value) -> Outcome {
     Ok(())
 }
 
-/// Each statement is the cluster's, and makes the same object in a new database.
+/// Check that each exported statement equals the cluster's and creates the same object in a new database.
 async fn compare_statements(cluster: &Cluster, database: &str, to: &Path, export: &Value) -> Outcome {
     cluster.sql().run(&format!("CREATE DATABASE {database}")).await?;
     let mut sql = cluster.sql().in_database(database);
@@ -295,7 +294,7 @@ async fn damage_is_named_and_the_other_tables_are_exported() -> Outcome {
     of_two("__meta_")?.iter().try_for_each(std::fs::remove_file)?;
     tool.run("show --snapshot two").await?.says(4, "__meta_");
     of_two("__info_")?.iter().try_for_each(|path| std::fs::write(path, "{}"))?;
-    // Within one second the order comes from the info objects, so it is not defined here.
+    // Sort, because snapshots of the same second are ordered by their info objects, and one is damaged.
     let listed = &tool.run("list --output json").await?.json(4)["snapshots"];
     let mut statuses: Vec<_> = each(listed, "snapshot").into_iter().zip(each(listed, "status")).collect();
     statuses.sort_unstable();
@@ -409,7 +408,7 @@ async fn a_repository_in_s3_is_read_after_the_cluster_is_gone() -> Outcome {
 async fn the_content_of_a_global_snapshot_is_never_printed() -> Outcome {
     let (cluster, mut sql) = start().await?;
     create_repository(&mut sql, "r", &cluster.location("r"), "").await?;
-    // Every run of the tool fails the test if it prints this name.
+    // The test helper fails any run of the tool that prints this name.
     sql.run("CREATE USER horse IDENTIFIED BY 'secret'").await?;
     sql.run("BACKUP GLOBAL SNAPSHOT g TO r").await?;
     let (tool, to) = (Tool::at(&cluster.location("r")), tempfile::tempdir()?);

@@ -1,12 +1,12 @@
-//! The systemd units: systemd finds no fault with them, and calls them well locked up. Skipped by name without
-//! `systemd-analyze`. What they do on a running machine is in `tests/deploy/machine`.
+//! Checks that the systemd units are valid and well sandboxed. Reported as skipped without `systemd-analyze`.
+//! `tests/deploy/machine` tests them on a running machine.
 
 use coffer_tests::Outcome;
 use coffer_tests::node::program;
 use std::io::Write;
 use std::process::Command;
 
-/// `systemd-analyze security` gives 0 (nothing is exposed) to 10.
+/// The highest acceptable score of `systemd-analyze security`, on a scale from 0 (nothing exposed) to 10.
 const LARGEST_EXPOSURE: f64 = 2.0;
 
 #[test]

@@ -140,7 +140,7 @@ async fn scheduled_snapshots(sql: &mut Sql) -> anyhow::Result<BTreeSet<String>> 
     Ok(rows.iter().map(|row| row.get("Snapshot").to_owned()).collect())
 }
 
-/// Run that schedule once, including its retention.
+/// Run the fixture's schedule once, including its retention.
 async fn run_schedule(cluster: &Cluster) -> Outcome {
     let before = cluster.sql().query("SHOW BACKUP SCHEDULES").await?;
     let previous = before[0].get("LastSnapshot");

@@ -1,5 +1,5 @@
-//! Accounts, as people meet them: logins with both plugins, rights that act at once, the audit log, and secrets that never
-//! show.
+//! Accounts: logins with both authentication plugins, privileges that apply immediately, the audit log, and secret
+//! redaction.
 
 use anyhow::Context;
 use coffer_tests::data::create;
@@ -22,7 +22,7 @@ async fn with_table() -> anyhow::Result<(Cluster, Sql)> {
     Ok((cluster, root))
 }
 
-/// The number of the error, 0 for none.
+/// Run a statement and return its error code, or 0 on success.
 async fn code(sql: &mut Sql, statement: &str) -> anyhow::Result<u16> {
     match sql.query(statement).await {
         Ok(_) => Ok(0),
@@ -145,7 +145,7 @@ async fn silent_strangers_keep_nobody_out() -> Outcome {
     }
     let mut sessions = Vec::new();
     for _ in 0..4 {
-        // Connections of the start may still be ending.
+        // Retry, because connections from the cluster's startup may still be closing.
         let login = || async {
             let mut sql = cluster.sql();
             sql.run("SELECT 1").await?;
@@ -164,7 +164,7 @@ async fn silent_strangers_keep_nobody_out() -> Outcome {
 async fn who_fails_to_log_in_locks_out_no_other_user() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
-    // Until one is turned away unheard: then as many as may wait do.
+    // Send wrong passwords until one is rejected unchecked (error 1129), which means that the wait queue is full.
     let guess = || {
         Box::pin(async {
             loop {
@@ -183,7 +183,7 @@ async fn who_fails_to_log_in_locks_out_no_other_user() -> Outcome {
     Ok(())
 }
 
-/// How many logins the frontend has counted as refused.
+/// The frontend's count of denied logins.
 async fn refused(cluster: &Cluster) -> anyhow::Result<u64> {
     let page = coffer_tests::http::get(cluster.frontend(), "/metrics").await?.1;
     let count = page.lines().find_map(|line| line.strip_prefix("coffer_fe_logins_total{outcome=\"denied\"} "));
@@ -200,13 +200,13 @@ async fn failed_logins_are_counted_at_all_doors_together_and_wait_longer_and_lon
     }
     let page = client()?.get(format!("http://{}/metrics", cluster.frontend().http)).basic_auth("eve", Some("wrong"));
     assert_eq!(page.send().await?.status().as_u16(), 401);
-    // 50, 100, 200 and 400 ms.
+    // The delays are 50, 100, 200 and 400 ms.
     assert!(began.elapsed() >= Duration::from_millis(750), "{:?}", began.elapsed());
     assert_eq!(refused(&cluster).await?, before + 4);
     cluster.sql().as_user("eve", "sesam").run("SELECT 1").await
 }
 
-/// What an account holds, as one of the forms of SHOW GRANTS tells it.
+/// An account's privileges, as a form of SHOW GRANTS lists them.
 async fn grants(sql: &mut Sql, statement: &str) -> anyhow::Result<Vec<String>> {
     let columns = ["UserIdentity", "Password", "Roles", "GlobalPrivs", "DatabasePrivs", "TablePrivs", "ResourcePrivs"];
     let rows = sql.query(statement).await?;
@@ -240,7 +240,6 @@ async fn every_form_of_show_grants_tells_what_accounts_and_their_roles_hold() ->
     let [admin, operator] = ["'admin'@'%'|No|admin|Admin_priv|||", "'root'@'%'|No|operator|Node_priv, Admin_priv|||"];
     assert_eq!(grants(&mut root, "SHOW ALL GRANTS").await?, [admin, far, near, operator]);
     assert_eq!(code(&mut root, "SHOW GRANTS FOR nobody").await?, 1396);
-    // A role that is gone has taken with it what it held.
     root.run("DROP ROLE readers").await?;
     let left = "'eve'@'127.0.%'|Yes||||d.t: Load_priv, Alter_priv|r: Usage_priv";
     assert_eq!(grants(&mut eve, "SHOW GRANTS").await?, [left]);
@@ -260,7 +259,7 @@ async fn the_right_to_make_users_takes_nobody_s_place() -> Outcome {
     }
     cluster.sql().run("SELECT 1").await?;
 
-    // Two people of one name from elsewhere are not one.
+    // Accounts with the same name and different hosts are distinct.
     let mut far = cluster.sql().as_user("eve", "e");
     let connection = far.scalar("SELECT connection_id()").await?;
     root.run("CREATE USER 'eve'@'127.%' IDENTIFIED BY 'near'").await?;
@@ -329,7 +328,7 @@ async fn pymysql_logs_in_with_both_plugins() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     let mut root = cluster.sql();
     root.run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
-    // SHA1(SHA1('sesam')) alone: such an account knows one plugin only.
+    // An account created from a SHA1(SHA1(password)) hash supports only one plugin.
     root.run("CREATE USER old IDENTIFIED BY PASSWORD '*ABCDEF0123456789ABCDEF0123456789ABCDEF01'").await?;
     let (host, port) = cluster.frontend().mysql.split_once(':').context("host:port")?;
     let script = format!(
@@ -404,7 +403,7 @@ async fn every_http_page_and_load_knows_the_same_accounts() -> Outcome {
     Ok(())
 }
 
-/// Whether a secret is in a file below a directory.
+/// The files below a directory that contain the secret.
 fn found_below(dir: &Path, secret: &[u8]) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {

@@ -89,7 +89,7 @@ async fn another_cluster_restores_an_incremental_backup_with_the_changed_passphr
     there.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(fingerprint(&mut there, TABLE).await?, fingerprint(&mut sql, TABLE).await?);
 
-    // Logs, audit logs and metadata of every process.
+    // The passphrase appears in no process's logs, audit logs or metadata.
     for cluster in [&cluster, &other] {
         assert_eq!(found_below(cluster.dir(), b"Hidden-Phrase", "")?, [""; 0]);
     }

@@ -177,7 +177,7 @@ async fn space_is_freed_after_the_lock(bucket: &Bucket, access: &str) -> Outcome
     back_up(&mut sql, "one").await?;
     let pack = bucket.versions().await?.0.into_iter().find(|key| key.contains("/packs/")).context("no pack")?;
     assert!(bucket.curl(&format!("/{pack}?retention="), &[]).await?.contains("COMPLIANCE"));
-    // A lock that outlasts the snapshot's, and ends when the test says.
+    // A legal hold outlasts the snapshot's lock, and the test controls when it ends.
     bucket.legal_hold(&pack, "ON").await?;
     let warnings = eventually("the snapshot's lock expires", Duration::from_secs(90), || async {
         let mut sql = cluster.sql();

@@ -1,5 +1,5 @@
-//! Secrets show nowhere: after statements with known passwords and keys, good ones and failing ones, everything that the
-//! cluster shows or keeps is searched for them: answers, errors, pages, logs, the audit log, data directories, dumps.
+//! Secrets never leak. After successful and failing statements with known passwords and keys, all output and stored
+//! data is searched for them: results, errors, pages, logs, the audit log, data directories and dumps.
 
 use coffer_tests::data::create;
 use coffer_tests::http::{StreamLoad, get};
@@ -8,7 +8,7 @@ use coffer_tests::{Cluster, Outcome};
 use std::path::Path;
 use tokio::process::Command;
 
-/// Of accounts; then of repositories.
+/// Account passwords; `KEYS` below are repository secrets.
 const PASSWORDS: [&str; 5] = ["Hidden-Pass-1a", "Hidden-Pass-2b", "Hidden-Pass-3c", "Hidden-Pass-4d", "Hidden-Pass-5e"];
 const KEYS: [&str; 7] = [
     "Hidden-Access-1a",
@@ -38,7 +38,7 @@ const SHOWS: [&str; 16] = [
     "ADMIN SHOW FRONTEND CONFIG",
 ];
 
-/// Files below a directory that hold a text, and do not have this name.
+/// The files below a directory that contain `text`, except those named `but`.
 pub(crate) fn found_below(dir: &Path, text: &[u8], but: &str) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -100,12 +100,12 @@ async fn repositories(root: &mut Sql, seen: &mut Vec<String>) -> Outcome {
     root.run("BACKUP SNAPSHOT d.one TO r ON (t)").await?;
     root.job_finished("SHOW BACKUP FROM d").await?;
     let altered = format!("ALTER REPOSITORY r SET PROPERTIES ('s3.secret_key' = '{}')", KEYS[3]);
-    // The place is in the broker's memory, one per set of properties: with another key it is another, empty place.
+    // The broker keeps one in-memory store per set of properties, so another key selects a new, empty store.
     seen.push(root.error(&altered).await?.message);
     Ok(())
 }
 
-/// What the frontend's tools say about its metadata, and what they export.
+/// Collect the output and the export of the frontend's metadata tools.
 async fn tools(cluster: &Cluster, seen: &mut Vec<String>) -> Outcome {
     let node = cluster.frontend();
     anyhow::ensure!(node.stop().await?.success(), "{}", node.log_tail());
@@ -130,7 +130,7 @@ async fn no_secret_of_a_statement_is_shown_or_kept() -> Outcome {
     repositories(&mut root, &mut seen).await?;
     tools(&cluster, &mut seen).await?;
 
-    // The secrets are still there for those that need them.
+    // The stored secrets still work for backups.
     let mut root = cluster.sql();
     root.run("BACKUP SNAPSHOT d.two TO r ON (t)").await?;
     root.job_finished("SHOW BACKUP FROM d").await?;
@@ -159,7 +159,7 @@ async fn no_secret_of_a_statement_is_shown_or_kept() -> Outcome {
         let files = found_below(cluster.dir(), text.as_bytes(), but)?;
         assert!(files.is_empty(), "{text} is in {files:?}");
     }
-    // What was searched holds what it should.
+    // Sanity check: the searched data does contain the sealed and the masked secrets.
     let sealed = found_below(&cluster.frontend().data, b"sealed:1:", "-")?;
     assert!(!sealed.is_empty() && seen.iter().any(|text| text.contains("*XXX")));
     Ok(())

@@ -1,7 +1,7 @@
-//! A stranger that reaches a port of the cluster gets nothing and harms nothing: every port of every process is tried without
-//! an account, with a wrong one, and with one that lacks the privilege.
+//! Unauthorized clients can neither read nor damage anything. Every port of every process is tried without an account,
+//! with a wrong one, and with one that lacks the privilege.
 //!
-//! gRPC is spoken with curl, because a stranger does not use our channels; skipped loudly where curl knows no HTTP/2.
+//! gRPC calls use curl, to be independent of Coffer's channels. They are reported as skipped if curl lacks HTTP/2.
 
 use anyhow::Context;
 use coffer_tests::cluster::READY_LIMIT;
@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-/// Who serves each service of `proto/proto`.
+/// The nodes that serve each service of `proto/proto`.
 const SERVED_BY: [(&str, &[&str]); 12] = [
     ("Agent", &["be-1"]),
     ("Broker", &["broker-1"]),
@@ -32,21 +32,21 @@ const SERVED_BY: [(&str, &[&str]); 12] = [
 ];
 const WRONG: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// How often a call is made until curl has seen the answer: it may miss one that comes before it has sent everything.
+/// Attempts per call, because curl can miss a response that arrives before it has sent the whole request.
 const TRIES: usize = 20;
 
-/// A gRPC message with nothing in it, and the beginning of one that says it has 2 GiB.
+/// An empty gRPC message, and the header of one that claims to be 2 GiB long.
 const EMPTY: [u8; 5] = [0; 5];
 const HUGE: [u8; 5] = [0, 0x7f, 0xff, 0xff, 0xff];
-/// What the token of calls is derived for.
+/// The key derivation context of the RPC token.
 const CALLS: &str = "coffer 2026-11 token of calls between processes";
-/// What HTTP/2 begins with, then a frame without settings.
+/// The HTTP/2 connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// Times that nonsense is said to a port, so many at once.
+/// Number of garbage inputs sent to each port, and how many are sent concurrently.
 const ROUNDS: u64 = 240;
 const AT_ONCE: u64 = 8;
-/// How much more memory a process may take for it, KiB.
+/// Maximum memory growth of a process during the garbage test, in KiB.
 const GROWTH_KIB: u64 = 256 << 10;
 
 /// Every method of every service: the node that serves it, its path, and whether its request is a stream.
@@ -71,7 +71,7 @@ fn calls() -> anyhow::Result<Vec<(&'static str, String, bool)>> {
     Ok(calls)
 }
 
-/// A call with this message. The answer's headers and body; `None` where curl cannot.
+/// Make a gRPC call with this message. Returns the response headers and body; `None` if curl cannot make the call.
 async fn call(address: &str, method: &str, agent: Option<&str>, message: [u8; 5]) -> anyhow::Result<Option<String>> {
     for _ in 0..TRIES {
         match call_once(address, method, agent, message).await? {
@@ -129,7 +129,7 @@ async fn every_grpc_service_asks_for_the_secret_of_the_cluster() -> Outcome {
             call(&cluster.node(node).grpc, method, None, EMPTY).await?.unwrap_or_default().to_ascii_lowercase();
         assert!(answer.contains("grpc-status: 12") || answer.contains("grpc-status: 16"), "{answer}");
     }
-    // What belongs together still works.
+    // The cluster's own processes can still communicate.
     cluster.sql().run("CREATE DATABASE d").await?;
     cluster.sql().run(&create("d.t", 2, 1)).await?;
     cluster.sql().run("INSERT INTO d.t SELECT * FROM d.t").await
@@ -141,7 +141,7 @@ async fn no_service_waits_for_a_message_beyond_its_bound() -> Outcome {
     let secret = std::fs::read_to_string(cluster.dir().join("cluster.secret"))?;
     let token = blake3::Hash::from_bytes(blake3::derive_key(CALLS, secret.trim().as_bytes())).to_hex();
     let agent = format!("coffer/{token} tonic/0");
-    // Services read the messages of streams themselves, up to the same bound.
+    // Skip streaming methods: their services read the messages themselves, with the same size limit.
     for (node, method, _) in calls()?.into_iter().filter(|(_, _, streams)| !streams) {
         let Some(answer) = call(&cluster.node(node).grpc, &method, Some(&agent), HUGE).await? else { return Ok(()) };
         assert!(answer.to_ascii_lowercase().contains("grpc-status: 11"), "{node} {method}: {answer}");
@@ -149,7 +149,7 @@ async fn no_service_waits_for_a_message_beyond_its_bound() -> Outcome {
     Ok(())
 }
 
-/// Restart a node with this secret, and with or without trust in the network.
+/// Restart a node with this secret file and `trust_network` setting.
 async fn restart(node: &Node, secret: &Path, trust_network: bool) -> Outcome {
     let mut config: toml::Table = std::fs::read_to_string(&node.config)?.parse()?;
     config.insert("cluster_secret_file".to_owned(), secret.display().to_string().into());
@@ -176,7 +176,7 @@ async fn a_running_cluster_gets_another_secret_one_process_after_the_other() -> 
     for (secret, trust_network) in [(&old, true), (&new, true), (&new, false)] {
         for name in ["broker-1", "be-1", "be-2", "fe-1"] {
             restart(cluster.node(name), secret, trust_network).await?;
-            // Loads go from backend to backend, and listings through the broker.
+            // A load exercises backend-to-backend calls, and a listing exercises the broker.
             rows += 10;
             let wanted = rows.to_string();
             eventually("all processes work together", READY_LIMIT, || async {
@@ -196,10 +196,10 @@ async fn a_running_cluster_gets_another_secret_one_process_after_the_other() -> 
     Ok(())
 }
 
-/// Say something on a port; what comes back until the other side closes, at most so much.
+/// Send bytes to a port and return the response, up to a size limit or until the peer closes.
 async fn say(address: &str, bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(address).await?;
-    // The other side may close at the first wrong byte.
+    // The peer may close the connection at the first invalid byte.
     let _ = stream.write_all(bytes).await;
     let _ = stream.shutdown().await;
     let mut answer = Vec::new();
@@ -229,7 +229,6 @@ async fn other_words_end_the_connection_and_hurt_nobody() -> Outcome {
     cluster.until_alive().await
 }
 
-/// A packet of the MySQL protocol.
 fn packet(number: u8, payload: &[u8]) -> Vec<u8> {
     let [low, middle, high, _] = (payload.len() as u32).to_le_bytes();
     [&[low, middle, high, number][..], payload].concat()
@@ -244,17 +243,17 @@ async fn what_a_stranger_says_first_is_bounded_on_every_port() -> Outcome {
             let answer = say(&cluster.node(name).http, request.as_bytes()).await?;
             assert!(answer.starts_with(b"HTTP/1.1 431"), "{name}: {}", String::from_utf8_lossy(&answer));
         }
-        // The settings of HTTP/2 tell how long headers may be: 16 KiB.
+        // The HTTP/2 settings announce a header size limit of 16 KiB.
         let settings = say(&cluster.node(name).grpc, PREFACE).await?;
         assert!(settings.windows(6).any(|setting| setting == [0_u8, 6, 0, 0, 0x40, 0]), "{name}: {settings:?}");
     }
-    // Before a login 64 KiB are a lot: error 1153.
+    // Before login, a packet over 64 KiB is rejected with error 1153.
     let answer = say(&cluster.frontend().mysql, &packet(1, &[0; 70_000])).await?;
     assert!(answer.windows(3).any(|part| part == [0xff_u8, 0x81, 0x04]), "{}", String::from_utf8_lossy(&answer));
     Ok(())
 }
 
-/// What nonsense at a port begins with, and pieces of it that make sense there.
+/// A prefix for fuzz inputs to a port, and fragments that are meaningful in its protocol.
 type Words = (Vec<u8>, Vec<Vec<u8>>);
 
 fn words_of_http() -> Words {
@@ -278,12 +277,12 @@ fn words_of_http() -> Words {
 }
 
 fn words_of_grpc() -> Words {
-    // Headers, a reset, a ping, a goodbye, more window, headers that go on: all without what belongs to them.
+    // HEADERS, RST_STREAM, PING, GOAWAY, WINDOW_UPDATE and CONTINUATION frames, all malformed or out of context.
     let frames = [1, 3, 6, 7, 8, 9].map(|kind| vec![0, 0, 8, kind, 4, 0, 0, 0, 1, 0x82, 0x87, 0, 1, 2, 3, 4, 5]);
     (PREFACE.to_vec(), frames.to_vec())
 }
 
-/// Commands of root, who has no password.
+/// A login as root, which has no password, and MySQL commands to follow it.
 fn words_of_mysql() -> Words {
     let capabilities: u32 = (1 << 9) | (1 << 15) | (1 << 19);
     let login = [&capabilities.to_le_bytes()[..], &[0; 28], b"root\0\0mysql_native_password\0"].concat();
@@ -299,7 +298,7 @@ fn words_of_mysql() -> Words {
     (packet(1, &login), commands.map(|command| packet(0, command)).to_vec())
 }
 
-/// A beginning, then words and other bytes; the same for the same number.
+/// The prefix followed by a mix of fragments and random bytes, determined by `number`.
 fn nonsense((beginning, words): &Words, number: u64) -> Vec<u8> {
     let mut random = blake3::Hasher::new().update(&number.to_le_bytes()).finalize_xof();
     let mut below = |limit: usize| {
@@ -375,7 +374,7 @@ async fn pages_ask_for_an_account_or_for_the_metrics_token() -> Outcome {
         // A frontend redirects to the console's login.
         assert_eq!(status(node, "/", None).await?, if name == "fe-1" { 303 } else { 404 }, "{name}");
     }
-    // Accounts of the cluster open the pages of backends, too. Those of brokers do not: they know no frontend.
+    // Cluster accounts also work on backend pages, but not on broker pages, because brokers know no frontend.
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
     for (name, user, password, wanted) in [
         ("be-1", "eve", "sesam", 200),

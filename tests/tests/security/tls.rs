@@ -1,5 +1,5 @@
-//! A cluster with certificates of its own authority: processes, MySQL clients and HTTP clients speak TLS; strangers do not
-//! get past the handshake. Spoken with real clients: mariadb, curl.
+//! A cluster with its own CA: processes, MySQL clients and HTTP clients use TLS, and untrusted peers fail the
+//! handshake. Tested with real clients (mariadb and curl).
 
 use anyhow::Context;
 use coffer_tests::data::{create, csv, fingerprint};
@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 
-/// What a program said, and whether it was content; `None` where it is not installed.
+/// Run a program and return whether it succeeded and its output; `None` if it is not installed.
 async fn run(program: impl AsRef<Path>, arguments: &[&str]) -> anyhow::Result<Option<(bool, String)>> {
     let output = match Command::new(program.as_ref()).args(arguments).kill_on_drop(true).output().await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -24,7 +24,7 @@ async fn run(program: impl AsRef<Path>, arguments: &[&str]) -> anyhow::Result<Op
     Ok(Some((output.status.success(), text)))
 }
 
-/// Certificates for this machine's loopback, made by `cofferctl certs`; `PREFIX.pem` and so on.
+/// Create certificates for the loopback address with `cofferctl certs`.
 async fn certificates(dir: &Path) -> anyhow::Result<PathBuf> {
     let program = coffer_tests::node::program("cofferctl")?;
     let text = dir.display().to_string();
@@ -34,7 +34,7 @@ async fn certificates(dir: &Path) -> anyhow::Result<PathBuf> {
     Ok(dir.to_owned())
 }
 
-/// How long a process may take to start or to answer.
+/// Timeout for a process to start or respond.
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn config(certificates: &Path, https: bool) -> String {
@@ -73,7 +73,7 @@ async fn processes_and_clients_speak_tls_and_strangers_get_nothing() -> Outcome 
     import_uses_tls(&cluster, &ours, dir.path()).await?;
     assert_eq!(fingerprint(&mut sql, "imported.t").await?, before);
     doctor_looks_at_certificates(&cluster, &ours, &theirs).await?;
-    // The last: afterwards the harness cannot log in any more.
+    // This step must be last, because the harness cannot log in afterwards.
     mysql_without_tls_is_refused_where_it_is_required(&cluster, &ours).await
 }
 
@@ -118,12 +118,12 @@ async fn frontends_replicate_and_elect_over_tls_and_log_json() -> Outcome {
     Ok(())
 }
 
-/// Findings of the doctor that are no report of health, as `level check found`, and how many of `tls` are.
+/// Runs `cofferctl doctor`. Returns the number of ok `tls` findings, and the warnings and problems as text.
 async fn doctor(cluster: &Cluster, authority: Option<&Path>) -> anyhow::Result<(usize, Vec<String>)> {
     doctor_with(cluster, authority, "").await
 }
 
-/// The same where the machine of the doctor has this configuration.
+/// Like `doctor`, with this configuration on the machine that runs the doctor.
 async fn doctor_with(
     cluster: &Cluster,
     authority: Option<&Path>,
@@ -140,20 +140,20 @@ async fn doctor_with(
     let findings = answer["findings"].as_array().context("findings")?;
     let is = |finding: &&Value, check: &str, level: &str| finding["check"] == check && finding["level"] == level;
     let well = findings.iter().filter(|finding| is(finding, "tls", "ok")).count();
-    // What the machine of the test is like is not asked.
+    // Ignore findings about the test machine itself.
     let about = |finding: &&Value| ["nodes", "ports", "tls", "clocks"].iter().any(|check| finding["check"] == *check);
     let ill = findings.iter().filter(about).filter(|finding| finding["level"] != "ok");
-    // One frontend is few, and meant.
+    // Ignore the warning about a single frontend, which is intentional.
     let ill = ill.filter(|finding| !is(finding, "nodes", "warning"));
     let ill = ill.map(|f| format!("{} {} {} {}", f["level"], f["check"], f["found"], f["advice"]));
     Ok((well, ill.collect()))
 }
 
 async fn doctor_looks_at_certificates(cluster: &Cluster, ours: &Path, theirs: &Path) -> Outcome {
-    // A machine that is busy may be too slow for one look.
+    // Retry, because a probe may time out on a busy machine.
     eventually("the doctor is content with the certificates", LIMIT, || async {
         let (well, ill) = doctor(cluster, Some(ours)).await?;
-        // HTTP and gRPC of a frontend and two backends, gRPC of a broker.
+        // Seven TLS ports: HTTP and gRPC of the frontend and of two backends, and gRPC of the broker.
         let about_ports = ill.iter().find(|said| said.contains("tls") || said.contains("clocks"));
         anyhow::ensure!(well == 7 && about_ports.is_none(), "{well} {ill:?}");
         Ok(())
@@ -216,7 +216,7 @@ async fn mysql_without_tls_is_refused_where_it_is_required(cluster: &Cluster, ou
     Ok(())
 }
 
-/// A stream load with curl, sent on from the frontend to a backend.
+/// Run a stream load with curl, which the frontend redirects to a backend.
 async fn load(cluster: &Cluster, certificates: &Path) -> Outcome {
     let (ca, file) = (certificates.join("ca.pem"), cluster.dir().join("rows.csv"));
     std::fs::write(&file, csv(3, 0, 2_000))?;
@@ -272,7 +272,7 @@ async fn mysql(cluster: &Cluster, ours: &Path, theirs: &Path) -> Outcome {
     Ok(())
 }
 
-/// gRPC ports: without TLS, without a certificate, with one of another authority.
+/// Check that the gRPC ports reject plain text, a client without a certificate, and one from another CA.
 async fn strangers(cluster: &Cluster, theirs: &Path) -> Outcome {
     let secret = std::fs::read_to_string(cluster.dir().join("cluster.secret"))?;
     let agent = format!("coffer/{}", secret.trim());
@@ -283,7 +283,7 @@ async fn strangers(cluster: &Cluster, theirs: &Path) -> Outcome {
         plain.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
         let mut answer = Vec::new();
         let _ = plain.read_to_end(&mut answer).await;
-        // At most a TLS alert.
+        // The response is at most a TLS alert.
         assert!(answer.len() <= 7, "{name}: {answer:?}");
         let url = format!("https://{address}/coffer.v1.Broker/Ping");
         let call =

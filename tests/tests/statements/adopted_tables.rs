@@ -1,10 +1,10 @@
-//! Table definitions as Doris and StarRocks write them, and the columns and partitions that fill themselves.
+//! Table definitions as Doris and StarRocks write them, and automatically generated column values and partitions.
 
 use coffer_tests::http::StreamLoad;
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
 use std::time::Duration;
 
-/// A definition, and something that SHOW CREATE TABLE must say about it.
+/// A definition, and text that its SHOW CREATE TABLE must contain.
 const ACCEPTED: [(&str, &str); 17] = [
     ("(a DATETIME) PARTITION BY time_slice(a, 7, 'day', 'floor')", "time_slice(`a`, INTERVAL 7 day)"),
     ("(a INT, b STRING, c INT) PRIMARY KEY(a, b)", "`a` int NOT NULL"),
@@ -40,7 +40,7 @@ const ACCEPTED: [(&str, &str); 17] = [
     ),
 ];
 
-/// A definition that would change rows, and the name by which it is refused.
+/// A definition that Coffer cannot store without changing rows, and text that its error must contain.
 const REFUSED: [(&str, &str); 8] = [
     ("(a INT, b BITMAP BITMAP_UNION)", "BITMAP"),
     ("(a INT, b DECIMAL(50, 2))", "50 digits"),
@@ -128,7 +128,7 @@ async fn automatic_ids(cluster: &Cluster, sql: &mut Sql) -> Outcome {
     assert!(error.message.contains("load the rows that have ids first"), "{error}");
     assert_eq!(sql.scalar("SELECT count(*) FROM mixed").await?, "0");
 
-    // The counter goes through a backup, also into a table whose own counter is lower.
+    // A restore carries the AUTO_INCREMENT counter, also into a table whose own counter is lower.
     sql.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION '{}'", cluster.location("r"))).await?;
     sql.run("BACKUP SNAPSHOT s TO r ON (ids)").await?;
     sql.job_finished("SHOW BACKUP").await?;

@@ -1,4 +1,4 @@
-//! What users get wrong, and what breaks under them: an error that names the thing, and nothing half-made behind it.
+//! Invalid input and environment failures must give an error that names the cause, and leave no partial state.
 
 use coffer_tests::data::{create, csv, fingerprint};
 use coffer_tests::disk::SmallDisk;
@@ -83,7 +83,7 @@ async fn a_label_is_taken_only_by_a_complete_backup() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_without_permission_is_refused() -> Outcome {
-    // Nobody, not even root, makes directories in /sys/kernel.
+    // Not even root can create directories in /sys/kernel.
     let roots = "local_roots = [\"/sys/kernel\"]";
     let cluster = Cluster::builder().config("broker", roots).start().await?;
     let mut sql = cluster.sql();
@@ -120,7 +120,7 @@ async fn a_cancelled_backup_leaves_nothing_and_frees_its_label() -> Outcome {
     let mut sql = with_rows(&cluster, 20_000).await?;
     let location = cluster.location("r");
     sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"")).await?;
-    // A frozen broker holds the job where it is.
+    // A frozen broker stalls the job.
     cluster.node("broker-1").pause()?;
     let submitted = sql.query("BACKUP SNAPSHOT d.s TO r").await;
     if submitted.is_ok() {

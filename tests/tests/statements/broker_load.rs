@@ -226,7 +226,7 @@ async fn upload(s3: &S3, file: &Path, object: &str) -> Outcome {
     Ok(())
 }
 
-/// The harness searches every answer, log and metadata file for the keys.
+/// The harness also checks that the S3 keys leak into no response, log or metadata file.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_with_load_and_keys_loads_from_s3() -> Outcome {
     let Some(s3) = S3::of("broker_load::a_user_with_load_and_keys_loads_from_s3") else { return Ok(()) };

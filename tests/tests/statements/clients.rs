@@ -1,6 +1,6 @@
-//! The clients people use: each drives a cluster through a small script of its own in `tests/clients`.
+//! Real client drivers: each runs its own small script from `tests/clients` against a cluster.
 //!
-//! A client that is not installed skips its test with a loud line; with CI=true it fails. `tests/run` installs them all.
+//! If a client is not installed, its test is reported as skipped, or fails with CI=true. `tests/run` installs them all.
 
 use anyhow::Context;
 use coffer_tests::{Cluster, Outcome};
@@ -33,7 +33,7 @@ fn scripts() -> PathBuf {
     coffer_tests::crate_dir().join("clients")
 }
 
-/// False, loudly, when the program does not answer.
+/// Whether the command runs successfully. If not, the test is reported as skipped.
 async fn installed(what: &str, command: &mut Command) -> anyhow::Result<bool> {
     if command.output().await.is_ok_and(|output| output.status.success()) {
         return Ok(true);
@@ -141,7 +141,7 @@ async fn dumps_are_made_and_read_back() -> Outcome {
     };
     let tables = run("mariadb-dump", &["--no-data", "d"], "").await?;
     assert!(tables.contains("CREATE TABLE `items`") && tables.contains("DISTRIBUTED BY HASH"), "{tables}");
-    // Once more, over what is there: a dump begins with DROP TABLE IF EXISTS for views, too.
+    // Load the dump twice, to check that its DROP TABLE IF EXISTS also works on views.
     for _ in 0..2 {
         run("mariadb", &["e"], &tables).await?;
     }
@@ -168,12 +168,13 @@ async fn dumps_are_made_and_read_back() -> Outcome {
     Ok(())
 }
 
-/// Run a client that knows three frontends, the first of which is dead; kill the one it connects to; it must go on.
+/// Run a client with a list of frontends whose first is dead, kill the one that it connects to, and check that it fails
+/// over.
 async fn fails_over(mut command: Command, database: &str) -> Outcome {
     use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
     let cluster = Cluster::builder().frontends(3).backends(1).brokers(0).start().await?;
     let leader = cluster.leader().await?;
-    // The leader is the second address, so that the next statement needs a new one.
+    // Put the leader second, after the dead address, so that killing it also forces an election.
     let mut nodes: Vec<_> = cluster.of("fe-").filter(|node| node.name != leader.name).collect();
     nodes.insert(0, leader);
     let dead = "127.0.0.1:1";

@@ -1,5 +1,5 @@
-//! What the catalog defines beyond tables: partitions that come and go, the recycle bin, views, dynamic partitions,
-//! colocation groups, and what shows them; as a client sees it.
+//! Catalog objects other than tables, as a client sees them: partitions, the recycle bin, views, dynamic partitions,
+//! colocation groups, and their SHOW statements.
 
 use coffer_tests::wait::eventually;
 use coffer_tests::{Cluster, Outcome, Sql};
@@ -80,7 +80,6 @@ async fn partitions_come_and_go_and_come_back() -> Outcome {
     sql.run("RECOVER DATABASE d").await?;
     assert_eq!(keys(&mut sql, "d.w").await?, "11 45");
 
-    // What is too old in the bin is gone.
     sql.run("DROP TABLE d.w").await?;
     sql.run("ADMIN SET FRONTEND CONFIG (\"catalog_trash_expire_second\" = \"0\")").await?;
     eventually("the recycle bin is empty", LIMIT, async || {
@@ -126,7 +125,7 @@ async fn lists_take_their_keys_and_survive_a_backup() -> Outcome {
     sql.run(&format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(keys(&mut sql, "t").await?, "1 2 3 4");
-    // What the restore replaced can be looked at beside it.
+    // The partitions that the restore replaced are in the recycle bin.
     let bin = column(&mut sql, "SHOW CATALOG RECYCLE BIN", "Name").await?;
     assert_eq!(bin, "north rest");
     sql.run("DROP TABLE t FORCE").await?;
@@ -170,7 +169,7 @@ async fn views_are_read_and_shown_and_follow_their_database() -> Outcome {
     assert!(
         sql.error("CREATE OR REPLACE VIEW v AS SELECT letter FROM top").await?.message.contains("cannot read itself")
     );
-    // A user of the view needs no right on what it reads.
+    // A user of the view needs no privilege on the underlying tables.
     sql.run("CREATE USER eve").await?;
     sql.run("GRANT SELECT_PRIV ON d.v TO eve").await?;
     let mut eve = cluster.sql().as_user("eve", "");
@@ -226,7 +225,7 @@ async fn views_follow_a_renamed_database_come_back_and_say_what_they_miss() -> O
     sql.run("ALTER DATABASE e RENAME d").await?;
     sql.run("RECOVER TABLE d.v").await?;
     assert_eq!(keys(&mut sql, "other.far").await?, "1 2");
-    // Another database has taken the name: only its own views follow.
+    // Recover the database under a new name, because another has its old one. Only its own views are updated.
     sql.run("DROP DATABASE d").await?;
     sql.run("CREATE DATABASE d").await?;
     sql.run("RECOVER DATABASE d AS f").await?;
@@ -247,7 +246,7 @@ async fn views_follow_a_renamed_database_come_back_and_say_what_they_miss() -> O
         assert!(warnings.contains(told) && warnings.is_empty() == told.is_empty(), "{what}: {warnings}");
         sql.job_finished(&format!("SHOW RESTORE FROM {}", &what[..1])).await?;
     }
-    // What a restore drops or replaces comes back too.
+    // Views that a restore drops or replaces can be recovered too.
     let clean = "\"clean_tables\" = \"true\"";
     sql.run("CREATE VIEW f.gone AS SELECT 1 AS k").await?;
     sql.run(&format!("RESTORE SNAPSHOT f.s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\", {clean})"))
@@ -286,7 +285,7 @@ async fn dynamic_partitions_are_made_dropped_and_put_to_sleep() -> Outcome {
     sql.run(&format!("{}, \"reserve_dynamic_partition_enable\" = \"true\")", restore("awake"))).await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(column(&mut sql, "SHOW DYNAMIC PARTITION TABLES FROM d", "Enable").await?, "false true true");
-    // A partition that is too old goes to the bin once the table wakes up.
+    // An expired partition moves to the recycle bin once dynamic partitioning is enabled.
     sql.run("ALTER TABLE asleep ADD PARTITION ancient VALUES [(\"2001-01-01\"), (\"2001-01-02\"))").await?;
     sql.run("ALTER TABLE asleep SET (\"dynamic_partition.enable\" = \"true\")").await?;
     eventually("the old partition is dropped", LIMIT, async || {
@@ -434,7 +433,6 @@ async fn what_only_other_systems_use_is_kept_told_and_carried() -> Outcome {
     sql.run(&format!("RESTORE SNAPSHOT s FROM r PROPERTIES (\"backup_timestamp\" = \"{timestamp}\")")).await?;
     sql.job_finished("SHOW RESTORE").await?;
     assert_eq!(column(&mut sql, "SHOW CREATE TABLE t", "Create Table").await?, shown);
-    // What is shown can be read again.
     sql.run("DROP TABLE t FORCE").await?;
     sql.run(&shown).await?;
     assert_eq!(column(&mut sql, "SHOW CREATE TABLE t", "Create Table").await?, shown);

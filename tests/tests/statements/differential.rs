@@ -8,7 +8,7 @@ use coffer_tests::{Cluster, Outcome, Sql};
 
 /// Expression, Coffer's answer, MariaDB's answer. docs/sql/select.md describes each.
 const INTENDED: &[(&str, &str, &str)] = &[
-    // As in Doris.
+    // Differences in which Coffer follows Doris.
     ("1 / 3", "0.3333333333333333", "0.3333"),
     ("CAST(1.7 AS SIGNED)", "1", "2"),
     ("~1", "-2", "18446744073709551614"),
@@ -24,10 +24,10 @@ const INTENDED: &[(&str, &str, &str)] = &[
     ("CAST('abc' AS SIGNED)", "NULL", "0"),
     ("CAST(-1 AS UNSIGNED)", "NULL", "18446744073709551615"),
     ("length(to_base64(repeat('a', 60)))", "80", "81"),
-    // An error instead of a guess or a wider type.
+    // Coffer returns an error where MariaDB guesses or widens the type.
     ("DATE '2024-03-05' = 'never'", "ERROR 1105", "0"),
     ("sum(v) FROM (SELECT 9223372036854775807 v UNION ALL SELECT 1) x", "ERROR 1690", "9223372036854775808"),
-    // Coffer's own.
+    // Differences specific to Coffer.
     ("2.0 / 3", "0.66666", "0.66667"),
     ("1e308 * 10", "inf", "ERROR 1690"),
     ("unix_timestamp('1969-12-31')", "-86400", "NULL"),
@@ -55,7 +55,6 @@ const INTEGERS: &str = "flag i8 i16 i32 i64";
 const NUMBERS: &str = "flag i8 i32 amount ratio digits";
 const DATES: &str = "d t0 t3 t6";
 const ROWS: usize = 16;
-/// Expressions in one statement.
 const BATCH: usize = 16;
 
 /// Expressions separated by `;`, with the columns that `$a` and `$b` each stand for.
@@ -98,7 +97,7 @@ const EXPRESSIONS: &[(&str, &str)] = &[
     ("d", "CAST(240305 AS DATE); CAST(20240230 AS DATE); CAST('99.3.5' AS DATE); hour('14:07:09'); from_unixtime(-1)"),
 ];
 
-/// Statements, in the same notation.
+/// Statements, in the notation of [`EXPRESSIONS`].
 const QUERIES: &[(&str, &str)] = &[
     (ALL, "SELECT group_concat($a ORDER BY id), concat(max($a)), min($a) FROM t"),
     (ALL, "SELECT concat($a) AS $a, count(*) FROM t GROUP BY concat($a) ORDER BY min(id)"),
@@ -142,7 +141,7 @@ impl Random {
         choices[self.between(0, choices.len() as i64 - 1) as usize]
     }
 
-    /// A literal of a type. Rows 0 and 1 hold the extremes of integers, and whole seconds.
+    /// A random literal of type `kind`. Rows 0 and 1 have extreme integers and no fractional seconds.
     fn literal(&mut self, kind: &str, row: usize) -> String {
         let days = ["01-01", "01-03", "01-06", "02-28", "07-15", "12-29", "12-31"];
         let date = format!("{}-{}", self.between(1971, 2037), self.pick(&days));
@@ -203,7 +202,7 @@ impl Pair {
         tokio::try_join!(answer(&mut self.coffer, query), answer(&mut self.mariadb.sql, query))
     }
 
-    /// Both must give the same rows, or both report an overflow.
+    /// Both servers must return the same rows, or both report an overflow.
     async fn compare(&mut self, query: &str) -> Outcome {
         let (ours, theirs) = self.answers(query).await?;
         if ours != theirs || (failed(&theirs) && theirs != ["ERROR 1690"]) {

@@ -1,11 +1,11 @@
-//! What operators and their tools are used to: how values read and print, what SHOW says at once, and how long a query may
-//! take.
+//! Conventions that operators and tools rely on: value parsing and printing, up-to-date SHOW output, and query
+//! timeouts.
 
 use coffer_tests::http::StreamLoad;
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
 use std::time::Duration;
 
-/// What a slow machine needs.
+/// General timeout, allowing for a slow machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 async fn cluster() -> anyhow::Result<(Cluster, Sql)> {
@@ -64,7 +64,7 @@ async fn show_and_select_say_what_was_asked() -> Outcome {
     )
     .await?;
     sql.run("INSERT INTO Parts VALUES (1), (2), (11)").await?;
-    // At once, without waiting for a report.
+    // Versions and row counts are current immediately, without waiting for a backend report.
     let tablets = sql.query("SHOW TABLETS FROM Parts WHERE VERSION = 2 AND rowcount >= 1").await?;
     assert_eq!(tablets.len(), 2, "{tablets:?}");
     assert_eq!(sql.scalar("SELECT count(*) FROM Parts PARTITION (low)").await?, "2");
@@ -95,7 +95,6 @@ async fn a_query_ends_when_its_time_is_over() -> Outcome {
     let error = sql.error(&format!("SELECT count(*) FROM {}", tables.join(", "))).await?;
     assert_eq!(error.code, 3024, "{error}");
     assert!(error.message.contains("query_timeout = 1 s"), "{error}");
-    // The session goes on.
     sql.run("SET query_timeout = 900").await?;
     assert_eq!(sql.scalar("SELECT count(*) FROM n").await?, "10");
     sql.run("SET max_execution_time = 500").await?;
@@ -111,7 +110,7 @@ async fn a_query_ends_when_its_client_is_gone() -> Outcome {
     sql.run("INSERT INTO n VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9), (10)").await?;
     let tables: Vec<String> = (0..20).map(|n| format!("d.n n{n}")).collect();
     let endless = format!("SELECT count(*) FROM {}", tables.join(", "));
-    // A runtime of its own, which takes its sockets with it.
+    // Use a separate runtime, so that shutting it down closes the client's socket.
     let (client, mut other) = (tokio::runtime::Runtime::new()?, cluster.sql());
     client.spawn(async move { other.run(&endless).await });
     let running = async || {

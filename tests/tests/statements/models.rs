@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// A replica is looked at every ten seconds, and twice.
+/// Timeout for a repair. Replicas are checked every ten seconds, and a repair takes two checks.
 const REPAIR_LIMIT: Duration = Duration::from_secs(120);
 
 const COUNTERS: &str = "CREATE TABLE d.counters (
@@ -55,7 +55,7 @@ async fn rows_with_equal_keys_become_one_and_stay_so_through_a_backup() -> Outco
         ["2026-02-01", "a", "10", "NULL", "NULL", "7", "z", "NULL"],
     ];
     assert_eq!(counters(&mut sql).await?, wanted);
-    // Counts, projections and conditions on values see merged rows alone.
+    // Counts, projections and filters on value columns see only merged rows.
     for (query, answer) in [
         ("SELECT count(*) FROM d.counters", "3"),
         ("SELECT sum(hits) FROM d.counters", "32"),
@@ -86,7 +86,7 @@ async fn rows_with_equal_keys_become_one_and_stay_so_through_a_backup() -> Outco
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     let restore = format!("RESTORE SNAPSHOT d.s FROM r PROPERTIES ('backup_timestamp' = '{timestamp}')");
-    // A table of another model is not restored over.
+    // A restore over a table with another key model is rejected.
     sql.run("DROP TABLE d.users").await?;
     sql.run(&USERS.replace("UNIQUE", "DUPLICATE")).await?;
     let error = sql.error(&restore).await?.message;
@@ -116,7 +116,7 @@ async fn deletes_take_older_rows_alone_on_every_replica_and_in_backups() -> Outc
     let text: String = (0..100).map(|id| format!("{id}|{}|t\n", if id % 2 == 0 { "even" } else { "odd" })).collect();
     load(&cluster, "log", text.clone()).await?;
     load(&cluster, "counters", "2026-01-01|a|1|1|1|1|x|n\n2026-02-01|a|2|2|2|2|y|m\n".to_owned()).await?;
-    // One that is away hears of it when it is back.
+    // A backend that is down receives the DELETEs when it returns.
     cluster.node("be-2").kill();
     sql.run("DELETE FROM d.log WHERE id >= 10 AND kind = 'odd' AND id NOT IN (11, 13)").await?;
     sql.run("DELETE FROM d.counters PARTITION p1 WHERE page = 'a'").await?;
@@ -142,14 +142,13 @@ async fn deletes_take_older_rows_alone_on_every_replica_and_in_backups() -> Outc
     cluster.node("be-2").start()?;
     cluster.until_alive().await?;
     until_equal(&cluster, 3).await?;
-    // One that lost its tablets gets them from the others, with their DELETEs.
+    // A backend that lost its tablets copies them from the others, including their DELETEs.
     let lost = cluster.node("be-3");
     lost.kill();
     std::fs::remove_dir_all(lost.data.join("data"))?;
     lost.start()?;
     cluster.until_alive().await?;
     until_equal(&cluster, 3).await?;
-    // Whichever replica answers, it says the same.
     let all_backends = ["be-1", "be-2", "be-3"];
     for alone in all_backends {
         let others = all_backends.into_iter().filter(|other| *other != alone);
@@ -162,7 +161,7 @@ async fn deletes_take_older_rows_alone_on_every_replica_and_in_backups() -> Outc
         }
         cluster.until_alive().await?;
     }
-    // A backup carries them, and compaction applies them for good.
+    // A backup includes the DELETEs, and compaction applies them permanently.
     let location = cluster.location("r");
     sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION '{location}'")).await?;
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
@@ -183,7 +182,7 @@ async fn deletes_take_older_rows_alone_on_every_replica_and_in_backups() -> Outc
     Ok(())
 }
 
-/// Wait until as many replicas of every tablet have its visible version.
+/// Wait until `replicas` replicas of every tablet have its visible version.
 async fn until_equal(cluster: &Cluster, replicas: usize) -> Outcome {
     eventually("all replicas have the version", REPAIR_LIMIT, || async {
         for table in ["d.log", "d.counters"] {
@@ -201,7 +200,7 @@ async fn until_equal(cluster: &Cluster, replicas: usize) -> Outcome {
     .await
 }
 
-/// Wait until no tablet has more than so many rowsets.
+/// Wait until no tablet has more than `most` rowsets.
 async fn until_merged(cluster: &Cluster, table: &str, most: u64) -> Outcome {
     eventually("rowsets are merged", LIMIT, || async {
         for row in cluster.sql().query(&format!("SHOW TABLETS FROM {table}")).await? {
@@ -213,7 +212,7 @@ async fn until_merged(cluster: &Cluster, table: &str, most: u64) -> Outcome {
     .await
 }
 
-/// Load round after round until told to stop: each sets all five users to its number and adds one to all five sums.
+/// Load in rounds until stopped. Each round sets all five users to the round number and adds one to all five sums.
 async fn keep_loading(mut sql: Sql, loaded: Arc<AtomicI64>, stop: Arc<AtomicBool>) -> Outcome {
     while !stop.load(Ordering::Acquire) {
         let round = loaded.load(Ordering::Acquire) + 1;
@@ -243,7 +242,7 @@ async fn backups_hold_the_rows_of_their_moment_while_rowsets_are_merged() -> Out
     let loading = tokio::spawn(keep_loading(cluster.sql(), Arc::clone(&loaded), Arc::clone(&stop)));
     let mut moments = Vec::new();
     for number in 0..BACKUPS {
-        // Enough loads between backups that some are merged.
+        // Wait for enough loads between backups that some are compacted.
         let (seen, least) = (&loaded, 10 * (number as i64 + 1));
         eventually("some loads", LIMIT, || async move {
             ensure!(seen.load(Ordering::Acquire) >= least, "{seen:?} of {least}");
@@ -252,7 +251,7 @@ async fn backups_hold_the_rows_of_their_moment_while_rowsets_are_merged() -> Out
         .await?;
         let before = loaded.load(Ordering::Acquire);
         sql.run(&format!("BACKUP SNAPSHOT d.s{number} TO r")).await?;
-        // A round may have half of its rows in it.
+        // The snapshot may include part of the round in progress.
         let after = loaded.load(Ordering::Acquire) + 1;
         sql.job_finished("SHOW BACKUP FROM d").await?;
         moments.push((before, after, sql.timestamp("r", &format!("s{number}")).await?));
@@ -286,7 +285,7 @@ async fn backups_hold_the_rows_of_their_moment_while_rowsets_are_merged() -> Out
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backends_killed_while_they_merge_lose_nothing() -> Outcome {
-    // Slow merges, so that the kills find some at work.
+    // Slow down compaction, so that the kills interrupt it.
     let cluster = Cluster::builder()
         .backends(2)
         .brokers(0)

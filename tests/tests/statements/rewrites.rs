@@ -77,7 +77,7 @@ async fn failures(sql: &mut Sql) -> Outcome {
     Ok(())
 }
 
-/// Neighbouring keys that a comparison as DOUBLE, as trimmed text or with fewer digits would confuse.
+/// Test adjacent keys that a comparison as DOUBLE, as trimmed text or with fewer digits would confuse.
 async fn awkward_keys(sql: &mut Sql) -> Outcome {
     for (kind, [first, second]) in [
         ("BIGINT", ["9223372036854775806", "9223372036854775807"]),
@@ -105,7 +105,7 @@ async fn awkward_keys(sql: &mut Sql) -> Outcome {
     Ok(())
 }
 
-/// Too many keys to list: only the partition that has them is rewritten.
+/// With too many keys to list, only the partition that contains them is rewritten.
 async fn many_rows(cluster: &Cluster, sql: &mut Sql) -> Outcome {
     sql.run("INSERT OVERWRITE t SELECT * FROM t WHERE false").await?;
     let lines: Vec<String> = (0..6_000).map(|k| format!("{}|{k}|{}|{k}", 1 + k / 4_000, k % 2)).collect();

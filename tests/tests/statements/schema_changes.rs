@@ -1,4 +1,4 @@
-//! ALTER TABLE of columns and indexes, and what scripts send around backups besides BACKUP and RESTORE, as a client sees it.
+//! ALTER TABLE for columns and indexes, and the other statements that backup scripts send, as a client sees them.
 
 use coffer_tests::{Cluster, Outcome, Sql};
 
@@ -14,7 +14,7 @@ async fn cluster(backends: usize) -> anyhow::Result<(Cluster, Sql)> {
     Ok((cluster, sql))
 }
 
-/// The timestamp of a backup of `d`.
+/// Back up `d` and return the snapshot's timestamp.
 async fn backup(sql: &mut Sql, label: &str, objects: &str) -> anyhow::Result<String> {
     sql.run(&format!("BACKUP SNAPSHOT d.{label} TO r {objects}")).await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
@@ -38,33 +38,33 @@ async fn columns_come_and_go_and_backups_have_those_of_their_moment() -> Outcome
     sql.run("INSERT INTO d.t VALUES (1, 1), (2, 2)").await?;
     let before = backup(&mut sql, "before", "").await?;
 
-    // Rows that are there have the default at once; loads bring values.
+    // Existing rows get the default immediately; new loads supply values.
     sql.run("ALTER TABLE d.t ADD COLUMN visits INT SUM DEFAULT \"0\" AFTER total").await?;
     assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY id").await?, "1,1,0 2,2,0");
     sql.run("INSERT INTO d.t VALUES (1, 10, 5)").await?;
     assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY id").await?, "1,11,5 2,2,0");
-    // Files that do not have the column tell nothing of it.
+    // Files written before the column was added have no statistics for it.
     assert_eq!(line(&mut sql, "SELECT id FROM d.t WHERE visits = 0").await?, "2");
     assert_eq!(line(&mut sql, "SELECT min(visits), max(visits), count(visits) FROM d.t").await?, "0,5,2");
     let changes =
         sql.query("SHOW ALTER TABLE COLUMN FROM d WHERE TableName = 't' ORDER BY CreateTime DESC LIMIT 1").await?;
     assert_eq!(changes[0].get("State"), "FINISHED");
 
-    // The older backup no longer fits the table, and says so; it fits another name.
+    // The older backup no longer matches the table and is rejected, but it restores under another name.
     let refused = sql.error(&restore("d", "before", "ON (t)", &before, "")).await?;
     assert!(refused.message.contains("already exist but with different schema"), "{}", refused.message);
     sql.run(&restore("d", "before", "ON (t AS old)", &before, "")).await?;
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(line(&mut sql, "SELECT * FROM d.old ORDER BY id").await?, "1,1 2,2");
 
-    // A backup has files with and without the column; all of them are read elsewhere, also after more loads.
+    // A backup has files with and without the column; both kinds are readable after a restore, also after more loads.
     let after = backup(&mut sql, "after", "ON (t)").await?;
     sql.run(&restore("e", "after", "", &after, "")).await?;
     sql.job_finished("SHOW RESTORE FROM e").await?;
     sql.run("INSERT INTO e.t VALUES (2, 0, 7)").await?;
     assert_eq!(line(&mut sql, "SELECT * FROM e.t ORDER BY id").await?, "1,11,5 2,2,7");
 
-    // What was dropped does not come back with a column of its name.
+    // Dropped values do not reappear in a new column of the same name.
     sql.run("ALTER TABLE d.t DROP COLUMN visits").await?;
     assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY id").await?, "1,11 2,2");
     sql.run("ALTER TABLE d.t ADD COLUMN visits INT SUM DEFAULT \"0\"").await?;
@@ -74,7 +74,7 @@ async fn columns_come_and_go_and_backups_have_those_of_their_moment() -> Outcome
     sql.job_finished("SHOW RESTORE FROM d").await?;
     assert_eq!(line(&mut sql, "SELECT * FROM d.t ORDER BY id").await?, "1,11,5 2,2,0");
 
-    // Nothing of it is in the memory of a process.
+    // The changes are durable across a crash of every process.
     for node in ["be-1", "be-2", "fe-1"] {
         cluster.crash(node).await?;
     }
@@ -137,7 +137,7 @@ async fn what_scripts_send_around_backups_is_understood() -> Outcome {
     assert!(refused.message.contains("its indexes are i (v), j (v) here and i (v)"), "{}", refused.message);
     sql.run("ALTER TABLE d.u DROP INDEX j").await?;
 
-    // Other words for the same.
+    // The alternative syntax, with DATABASE ... AS.
     let into = format!("RESTORE SNAPSHOT first FROM r DATABASE d AS e PROPERTIES (\"backup_timestamp\" = \"{first}\")");
     assert!(
         sql.error(&into.replace("DATABASE d", "DATABASE x"))
@@ -152,7 +152,7 @@ async fn what_scripts_send_around_backups_is_understood() -> Outcome {
         assert!(sql.error(nothing).await?.message.contains("job is currently running in database 'd' under label"));
     }
 
-    // A restored table takes the place of another, which waits in the recycle bin.
+    // A restored table replaces another, which moves to the recycle bin.
     sql.run("INSERT INTO e.t VALUES (1, 1)").await?;
     sql.run("CREATE TABLE e.new LIKE e.t").await?;
     sql.run("ALTER TABLE e.t REPLACE WITH TABLE new PROPERTIES (\"swap\" = \"false\")").await?;
@@ -173,7 +173,7 @@ async fn what_scripts_send_around_backups_is_understood() -> Outcome {
     assert_eq!(of_d[2..], ["2", "0", ""]);
     assert_eq!(sql.table(&format!("SHOW PROC '/jobs/{}/backup'", of_d[0])).await?.len(), 2);
 
-    // An empty backup changes nothing, unless all that it does not have is to go.
+    // Restoring an empty backup changes nothing, unless clean_tables drops the tables that it lacks.
     for (more, left) in [("", "old t u"), (", \"clean_tables\" = \"true\"", "")] {
         sql.run(&restore("e", "empty", "", &empty, more)).await?;
         sql.job_finished("SHOW RESTORE FROM e").await?;

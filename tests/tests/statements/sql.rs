@@ -332,7 +332,7 @@ async fn nested_json_and_binary_columns_can_be_checked() -> Outcome {
     ] {
         assert_eq!(sql.scalar(query).await?, expected, "{query}");
     }
-    // Literals keep their values, with and without an expression beside them.
+    // Literals keep their values, whether or not the row also contains an expression.
     sql.run("CREATE TABLE l (s STRING, d MAP<INT, ARRAY<DOUBLE>>, t ARRAY<STRING>)").await?;
     for text in [r"'a\'\'b\\\''", r"concat('a\'\'b', '\\\'')"] {
         sql.run(&format!(r#"INSERT OVERWRITE l VALUES ({text}, {{1: [1e300, -0.1], 2: [1e-20]}}, ['01', 2, "\"\""])"#))
@@ -340,7 +340,7 @@ async fn nested_json_and_binary_columns_can_be_checked() -> Outcome {
         let stored = [r"a''b\'", "{1:[1e300, -0.1], 2:[1e-20]}", r#"["01", "2", "\"\""]"#];
         assert_eq!(sql.table("SELECT * FROM l").await?, [stored], "{text}");
     }
-    // A write does not store the NULL that a query shows, also through a view.
+    // A failed cast shows as NULL in a query, but a write must not store that NULL, even through a view.
     sql.run("CREATE VIEW w AS SELECT CAST(v['s'] AS INT) AS i FROM n WHERE k = 1").await?;
     assert_eq!(sql.scalar("SELECT i FROM w").await?, "NULL");
     for write in ["INSERT INTO n (k) SELECT i FROM w", "INSERT INTO n (k) VALUES (CAST('x' AS INT))"] {

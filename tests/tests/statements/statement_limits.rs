@@ -1,4 +1,5 @@
-//! No statement exhausts the frontend: each is answered or refused with the name of a limit, and its work ends with it.
+//! No statement exhausts the frontend: each completes or is rejected with the name of a limit, and leaves no work
+//! running.
 
 use anyhow::{Result, ensure};
 use coffer_tests::{Cluster, Outcome, Sql, eventually};
@@ -7,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-/// One function call that computes for hours in little memory, while the query runs.
+/// A query with one function call that runs for hours at execution time and uses little memory.
 const ENDLESS: &str = "SELECT levenshtein(repeat('a', 1000000 + k), repeat('b', 1000000)) FROM n WHERE k = 1";
 
 /// A cluster with the numbers 1 to 20,000 in `d.n`.
@@ -60,7 +61,7 @@ fn children(cluster: &Cluster) -> Result<Vec<i32>> {
 }
 
 impl Worker {
-    /// The one that has computed for a second.
+    /// Wait for a worker that has used one second of CPU time.
     async fn busy(cluster: &Cluster) -> Result<Worker> {
         let computed = |pid: &i32| stat(*pid).get(11).and_then(|ticks| ticks.parse::<u64>().ok()) > Some(100);
         let find = || async { children(cluster)?.into_iter().find(computed).ok_or_else(|| anyhow::anyhow!("none")) };
@@ -150,7 +151,7 @@ async fn work_stops_with_its_statement_its_client_or_its_frontend() -> Outcome {
         tokio::spawn(async move { client.error(&statement).await })
     };
     for start in ["", "EXPLAIN ANALYZE", "INSERT INTO n WITH LABEL again"] {
-        // Dropping a connection of the driver waits for its result, so a proxy cuts it.
+        // Dropping the driver's connection would wait for the result, so a proxy cuts the connection instead.
         let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let mut client = Sql::new(&proxy.local_addr()?.to_string()).in_database("d");
         tokio::spawn(async move { client.run(&format!("{start} {ENDLESS}")).await });

@@ -1,4 +1,4 @@
-//! Files into tables over HTTP: answers, labels, filtered rows, formats, and curl itself.
+//! Stream load over HTTP: responses, labels, filtered rows, formats, and real curl commands.
 
 use anyhow::ensure;
 use coffer_tests::data::{create, csv, fingerprint};
@@ -47,7 +47,6 @@ async fn bad_rows_fail_a_load_unless_they_are_allowed() -> Outcome {
     assert_eq!(answer["Status"], "Fail", "{answer}");
     assert_eq!(cluster.sql().scalar("SELECT count(*) FROM d.small").await?, "0");
 
-    // The label of a failed load is free again.
     let answer = load.clone().header("max_filter_ratio", "0.8").send(body).await?;
     assert_eq!(answer["Status"], "Success", "{answer}");
     assert_eq!((&answer["NumberLoadedRows"], &answer["NumberFilteredRows"]), (&2.into(), &4.into()), "{answer}");
@@ -124,7 +123,7 @@ async fn json_lines_and_arrays_become_rows() -> Outcome {
     ];
     assert_eq!(rows, wanted);
 
-    // Documents that do not fit are counted and shown as they came.
+    // Invalid documents are counted as filtered and shown verbatim.
     let bad = "{\"k\": 7}\n{\"k\": }\n[]\n{\"v\": \"no key\"}\n";
     let answer = load.send(bad).await?;
     assert_eq!((&answer["Status"], &answer["NumberFilteredRows"]), (&"Fail".into(), &3.into()), "{answer}");
@@ -142,7 +141,6 @@ async fn json_lines_and_arrays_become_rows() -> Outcome {
         let message = answer["Message"].as_str().unwrap_or_default();
         assert!(answer["Status"] == "Fail" && message.contains(named), "{header}: {answer}");
     }
-    // No array of rows.
     assert_eq!(outer.send("{\"k\": 8}\n").await?["Status"], "Fail");
     assert_eq!(cluster.sql().scalar("SELECT count(*) FROM d.small").await?, "7");
     Ok(())
@@ -160,7 +158,7 @@ async fn curl_loads_json_and_gzip_as_users_write_it() -> Outcome {
     ] {
         let mut file = cluster.dir().join(label);
         std::fs::write(&file, text)?;
-        // One of them as it is, the other one compressed.
+        // Send one file uncompressed and the other compressed.
         let compression = if label == "lines" { "plain" } else { "gz" };
         if compression == "gz" {
             let packed = tokio::process::Command::new("gzip").arg(&file).status().await?;
@@ -179,7 +177,7 @@ async fn curl_loads_json_and_gzip_as_users_write_it() -> Outcome {
             serde_json::from_slice(&output.stdout).map_err(|error| anyhow::anyhow!("{error}: {output:?}"))?;
         assert_eq!((&answer["Status"], &answer["NumberLoadedRows"]), (&"Success".into(), &20_000.into()), "{answer}");
     }
-    // What is no gzip, or not all of it, loads nothing.
+    // An invalid or truncated gzip body loads nothing.
     let packed = std::fs::read(cluster.dir().join("array.gz"))?;
     let load = StreamLoad::new(cluster.frontend(), "d", "small").header("compress_type", "gz");
     for body in [&packed[..packed.len() - 1], b"1|a|1\n"] {
@@ -196,7 +194,7 @@ async fn curl_loads_json_and_gzip_as_users_write_it() -> Outcome {
 async fn headers_choose_rows_and_set_columns() -> Outcome {
     let cluster = with_table().await?;
     let load = StreamLoad::new(cluster.frontend(), "d", "small");
-    // The third row cannot be read, whatever was wanted of it: it counts as filtered.
+    // The third row cannot be parsed, so it counts as filtered regardless of the `where` header.
     let chosen = load.clone().header("where", "k BETWEEN 2 AND 5 AND v <> 'c' AND n IS NOT NULL");
     let body = "1|a|1\n2|b|2\nx|y|3\n3|c|3\n4|d|\\N\n5|e|5\n6|f|6\n";
     assert_eq!(chosen.send(body).await?["Status"], "Fail");
@@ -206,7 +204,7 @@ async fn headers_choose_rows_and_set_columns() -> Outcome {
     {
         assert_eq!(answer[field], wanted, "{field}: {answer}");
     }
-    // One wrong row of three that are meant is more than a quarter.
+    // One bad row of the three selected exceeds a ratio of 0.25.
     let answer = chosen.clone().header("max_filter_ratio", "0.25").send(body).await?;
     assert!(answer["Message"].as_str().unwrap_or_default().contains("1 of 3"), "{answer}");
     load.clone().header("columns", "tmp, v, k = tmp, n = '7.5'").must_succeed("10|ten\n").await?;
@@ -240,7 +238,7 @@ async fn headers_choose_rows_and_set_columns() -> Outcome {
         assert_eq!(answer["Status"], "Fail", "{header}: {answer}");
         assert!(answer["Message"].as_str().unwrap_or_default().contains(part), "{header}: {answer}");
     }
-    // Nothing chosen is nothing loaded.
+    // A load that selects no rows succeeds and loads nothing.
     let answer = load.clone().header("where", "k < 0").must_succeed("20|a|1\n").await?;
     assert_eq!((&answer["NumberLoadedRows"], &answer["NumberUnselectedRows"]), (&0.into(), &1.into()), "{answer}");
     assert_eq!(cluster.sql().scalar("SELECT count(*) FROM d.small").await?, "6");
@@ -251,7 +249,7 @@ async fn headers_choose_rows_and_set_columns() -> Outcome {
 async fn a_load_without_a_timeout_has_that_of_the_cluster() -> Outcome {
     let cluster = with_table().await?;
     cluster.sql().run("ADMIN SET FRONTEND CONFIG (\"load_timeout_s\" = \"1\")").await?;
-    // A client that sends a row and stops.
+    // A client that sends one row and then stalls.
     let (client, body) = futures::channel::mpsc::unbounded::<std::io::Result<&'static str>>();
     client.unbounded_send(Ok("1|a|1\n"))?;
     let url = format!("http://{}/api/d/small/_stream_load", cluster.node("be-1").http);

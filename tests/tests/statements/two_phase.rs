@@ -1,4 +1,4 @@
-//! Loads of two phases: precommitted they survive every process, nobody sees them, and they end by commit, abort or time.
+//! Two-phase loads: once precommitted, they survive any crash and stay invisible until a commit, an abort or a timeout.
 
 use anyhow::{Context, ensure};
 use coffer_tests::data::{create, csv, fingerprint};
@@ -9,7 +9,7 @@ use reqwest::StatusCode;
 use serde_json::Value;
 use std::time::Duration;
 
-/// How long anything may take on a busy machine.
+/// General timeout, allowing for a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
 
 async fn precommit(cluster: &Cluster, label: &str, first: u64) -> anyhow::Result<Value> {
@@ -23,7 +23,6 @@ async fn end(cluster: &Cluster, path: &str, headers: &[(&str, &str)]) -> anyhow:
     Ok(end_load(cluster.frontend(), path, "root", headers).await?.1)
 }
 
-/// What SHOW TRANSACTION says about a label.
 async fn shown(cluster: &Cluster, label: &str) -> anyhow::Result<Row> {
     let rows = cluster.sql().query(&format!("SHOW TRANSACTION FROM d WHERE label = \"{label}\"")).await?;
     rows.into_iter().next().with_context(|| format!("{label} is not listed"))
@@ -81,7 +80,6 @@ async fn a_precommitted_load_survives_kill_9_of_everybody_and_is_in_no_backup_be
     let answer = end(&cluster, "d/_stream_load_2pc", &[("label", "second"), ("txn_operation", "abort")]).await?;
     let said = format!("transaction [{}] abort successfully.", other["TxnId"]);
     ensure!(answer["status"] == "Success" && answer["msg"] == said.as_str(), "{answer}");
-    // Its label is free again.
     precommit(&cluster, "second", 100).await?;
     end(&cluster, "d/_stream_load_2pc", &[("label", "second"), ("txn_operation", "commit")]).await?;
     eventually("both loads are visible", LIMIT, || async {
@@ -170,7 +168,7 @@ async fn a_restore_goes_over_what_a_load_waits_for_and_both_can_come_back() -> O
     sql.run("BACKUP SNAPSHOT d.s TO r").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
-    // Committed with both backends, of which one is then away: a majority of two is two.
+    // Precommit on both backends, then kill one. The load cannot be published, because a majority of two is two.
     precommit(&cluster, "stuck", 100).await?;
     cluster.node("be-2").kill();
     eventually("the backend is away", LIMIT, || async {
@@ -181,7 +179,7 @@ async fn a_restore_goes_over_what_a_load_waits_for_and_both_can_come_back() -> O
     .await?;
     end(&cluster, "d/_stream_load_2pc", &[("label", "stuck"), ("txn_operation", "commit")]).await?;
     ensure!(shown(&cluster, "stuck").await?.get("TransactionStatus") == "COMMITTED", "it waits for the backend");
-    // A backup has what can be seen, and says what it lacks.
+    // A backup contains the visible rows, and warns about the unpublished load.
     sql.run("BACKUP SNAPSHOT d.late TO r").await?;
     let row = sql.job_finished("SHOW BACKUP FROM d").await?;
     ensure!(row.get("Warnings").contains("table 't': loads that are committed, but not visible yet"), "{row:?}");
@@ -190,7 +188,7 @@ async fn a_restore_goes_over_what_a_load_waits_for_and_both_can_come_back() -> O
     let row = sql.job_finished("SHOW RESTORE FROM d").await?;
     ensure!(row.get("Warnings").contains("is in the recycle bin with a load"), "{row:?}");
     assert_eq!(fingerprint(&mut sql, "d.t").await?, saved);
-    // The table is whole again: loads into it wait for nobody.
+    // The restored table has no pending load, so new loads do not wait for it.
     StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(3, 500, 10)).await?;
     assert_eq!(count(&cluster, "d.t").await?, "110");
 

@@ -23,7 +23,7 @@ async fn stock(cluster: &Cluster, database: &str) -> anyhow::Result<Sql> {
     Ok(sql)
 }
 
-/// Back up, restore and drop snapshots; `create` makes the repository `仓库`.
+/// Back up, restore and drop snapshots; the statement `create` creates the repository `仓库`.
 async fn round_trip(cluster: &Cluster, create: &str) -> Outcome {
     let mut sql = stock(cluster, "商店").await?;
     sql.run(create).await?;

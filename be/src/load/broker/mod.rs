@@ -1,7 +1,7 @@
 //! The backend's part of a Broker Load: the `Files` service.
 //!
-//! Each call is one reader. It takes its files one after the other through the stream load readers, and is one of the
-//! [senders](crate::load::senders) of the job's transaction. The leader commits or aborts; a reader never does.
+//! Each call is one reader. It passes its files in order through the stream load parsers, and is one of the
+//! [senders](crate::load::senders) of the job's transaction. Only the leader commits or aborts.
 
 mod options;
 mod reader;

@@ -6,14 +6,14 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 
-/// Hive and Spark name the directory of a NULL partition value so.
+/// The directory value that Hive and Spark use for a NULL partition value.
 const HIVE_NULL: &str = "__HIVE_DEFAULT_PARTITION__";
 /// Suffixes that select a `compress_type`, including those that must be refused.
 const COMPRESSED: [&str; 8] = ["gz", "lz4", "zst", "zstd", "bz2", "lzo", "deflate", "snappy"];
-/// Suffixes that select a `format`, likewise.
+/// Suffixes that select a `format`, including those that must be rejected.
 const FORMATS: [&str; 3] = ["parquet", "json", "orc"];
 
-/// Refuse a clause that no file could be read with. Its files are the patterns of the statement.
+/// Reject a clause whose options could not read any file. `group.files` holds the statement's patterns here.
 pub(super) fn check(group: &v1::FileGroup, schema: &Schema) -> Result<()> {
     let constants: Vec<_> = group.path_columns.iter().map(|name| (name.clone(), None)).collect();
     for file in &group.files {
@@ -71,10 +71,10 @@ fn build(
         };
         options.assigned.push((column.clone(), value));
     }
-    // The first assignment of a column counts, so SET overrides these.
+    // The first assignment to a column wins, so SET overrides the path columns.
     let loaded = constants.iter().filter(|(name, _)| schema.index_of(name).is_some());
     options.assigned.extend(loaded.map(|(name, value)| (name.clone(), Assigned::Constant(value.clone()))));
-    // Without a list, a Parquet file may lack columns of the table.
+    // Without a column list, a Parquet file may omit table columns.
     let needs_list = !group.columns.is_empty() || (!constants.is_empty() && options.format != Format::Parquet);
     options.columns = needs_list.then_some(fields);
     options.constants = constants;

@@ -1,4 +1,4 @@
-//! One reader of a Broker Load: its files in order, from the store to the replicas.
+//! One reader of a Broker Load: streams its files in order from the store to the replicas.
 
 use super::options;
 use crate::load::coordinator::Coordinator;
@@ -14,7 +14,7 @@ use coffer_store::{ByteStream, LocalAccess, Store};
 use futures::TryStreamExt;
 use std::sync::{Arc, Mutex};
 
-/// Files of one reader whose filtered rows are listed.
+/// Maximum number of files per reader whose filtered rows are listed in the error log.
 const LISTED_FILES: usize = 10;
 
 type Progress = Mutex<v1::LoadFilesProgress>;
@@ -52,7 +52,7 @@ struct Reader<'a> {
     deps: &'a StreamDeps,
     request: &'a v1::LoadFilesRequest,
     progress: &'a Progress,
-    /// The location that was opened last.
+    /// The most recently opened location and its store.
     store: Option<(String, Arc<dyn Store>)>,
     /// The filtered rows of each listed file.
     rejects: Vec<String>,
@@ -87,7 +87,7 @@ impl Reader<'_> {
     fn count(&mut self, name: &str, counts: &Counts) {
         if let Some(reason) = counts.rejects.first().filter(|_| self.rejects.len() < LISTED_FILES) {
             self.rejects.push(format!("File: {name}\n{}", counts.rejects.text()));
-            // The leader may stop the job as soon as it sees a filtered row.
+            // Report the first filtered row at once, because the leader may stop the job as soon as it sees one.
             if self.rejects.len() == 1 {
                 sync::lock(self.progress).first_reason = format!("file {name}: {reason}");
                 self.keep_error_log();
@@ -106,7 +106,7 @@ impl Reader<'_> {
     }
 }
 
-/// The bytes of a file, which must be as many as were listed.
+/// A file download that fails if its size differs from the listed size.
 struct Download<'a> {
     stream: ByteStream,
     listed: u64,

@@ -20,12 +20,13 @@ const SECOND_US: i64 = 1_000_000;
 const SECOND_NS: i64 = 1_000_000_000;
 const DAY_S: i64 = DAY_US / SECOND_US;
 
-/// A cast that fails rather than make a NULL.
+/// A cast that fails instead of producing NULL.
 fn cast(array: &dyn Array, to: &DataType) -> Result<ArrayRef, ArrowError> {
     cast_with_options(array, to, &CastOptions { safe: false, format_options: FormatOptions::new() })
 }
 
-/// The same values without the representations that only a writer's embedded Arrow schema asks for.
+/// Convert types that occur only through a writer's embedded Arrow schema (dictionaries, list views, `Date64`) to their
+/// plain forms.
 pub(super) fn plain(array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     match array.data_type() {
         DataType::Dictionary(_, values) => plain(&cast(array, values)?),
@@ -84,7 +85,7 @@ pub(super) fn exact(array: &ArrayRef, column: &Column, zone: Option<Tz>) -> Opti
     }
 }
 
-/// The values as the fields of a CSV file, nested ones as JSON. Instants become local times of `zone`, which is `None` for UTC.
+/// Formats the values as CSV fields, nested ones as JSON. Instants become local times in `zone` (`None` for UTC).
 pub(super) fn to_fields(array: &ArrayRef, zone: Option<Tz>) -> Result<LargeBinaryArray, ArrowError> {
     match array.data_type() {
         kind if is_bytes(kind) || matches!(kind, DataType::FixedSizeBinary(_)) => {
@@ -128,7 +129,6 @@ fn check_members(array: &ArrayRef) -> Result<(), ArrowError> {
     }
 }
 
-/// Values of 16 bytes in the canonical text form of UUIDs.
 pub(super) fn uuids_to_text(array: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let bytes = to_fields(array, None)?;
     let texts = print(array, |row, out| Ok(write!(out, "{}", uuid::Uuid::from_slice(bytes.value(row))?)?))?;
@@ -152,7 +152,8 @@ fn print(array: &ArrayRef, write: impl Fn(usize, &mut String) -> Printed) -> Res
     Ok(fields.finish())
 }
 
-/// A floating point value so large that its shortest decimal form is another integer: 2^60 prints as 1.152921504606847e18.
+/// The exact value of a float so large that its shortest decimal form is a different integer: 2^60 prints as
+/// 1.152921504606847e18.
 fn large_integer(array: &ArrayRef, row: usize) -> Option<i128> {
     let (value, digits) = match array.data_type() {
         DataType::Float32 => (array.as_primitive::<Float32Type>().value(row).into(), f32::MANTISSA_DIGITS),
@@ -180,7 +181,7 @@ fn local_time(kind: &DataType, zone: Option<Tz>) -> impl Fn(i64) -> (i64, i64) +
     }
 }
 
-/// With as many groups of three fractional digits as it needs.
+/// Write a time with 0, 3, 6 or 9 fractional digits, as needed.
 fn write_time((seconds, nanos): (i64, i64), out: &mut String) -> std::fmt::Result {
     out.push_str(&format_datetime(seconds.saturating_mul(SECOND_US), 0));
     match nanos {

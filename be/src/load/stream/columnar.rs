@@ -1,5 +1,5 @@
-//! Parquet files into batches of whole rows. Columns are matched by name, and values are converted by the rules of CSV
-//! (see `arrays`). Rows that do not fit are left out and counted.
+//! Reads Parquet files into batches of complete rows. Columns are matched by name, and values are converted by the CSV
+//! rules (see `arrays`). Invalid rows are rejected and counted.
 
 use super::int96::{Int96Columns, with_nested_micros};
 use super::options::Options;
@@ -25,17 +25,17 @@ use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// Fewest rows of a batch, however long they are.
+/// Minimum rows per batch, however large the rows are.
 const MIN_BATCH_ROWS: usize = 64;
 
-/// Read a whole file; batches go to `emit`. Returns all rows and those left out.
+/// Read a whole file, passing batches to `emit`. Returns the total row count and the rejected rows.
 pub fn read(
     file: File,
     schema: &Arc<Schema>,
     options: &Options,
     emit: impl FnMut(RecordBatch) -> Result<()>,
 ) -> Result<(u64, Rejects)> {
-    // The library panics on some files whose parts contradict each other. Nothing is used after that.
+    // The Parquet library panics on some inconsistent files. No state is used after a panic.
     let read = AssertUnwindSafe(|| read_all(file, schema, options, emit));
     let contradiction = |_| Error::invalid("not a readable Parquet file: its parts contradict each other");
     catch_unwind(read).map_err(contradiction)?
@@ -79,7 +79,7 @@ fn read_all(
     Ok((total, rejects))
 }
 
-/// The error for a file whose metadata cannot be read, with what the file seems to be.
+/// The error for a file with unreadable metadata, including a guess at the file's real type.
 fn no_footer(file: &File, error: &ParquetError) -> Error {
     let mut sample = vec![0; sniff::SAMPLE_BYTES];
     let read = file.read_at(&mut sample, 0).unwrap_or(0);
@@ -92,7 +92,7 @@ fn no_footer(file: &File, error: &ParquetError) -> Error {
     Error::invalid(format!("not a readable Parquet file: {error}; {advice}"))
 }
 
-/// As many rows as parsed text has in a batch, by what the file says of its size.
+/// Rows per batch, chosen from the file's metadata so that batches are about as large as those of text formats.
 fn batch_rows(metadata: &ParquetMetaData) -> usize {
     let sum = |of: fn(&RowGroupMetaData) -> i64| {
         let all = metadata.row_groups().iter().map(of);
@@ -102,17 +102,16 @@ fn batch_rows(metadata: &ParquetMetaData) -> usize {
     (PARSE_BYTES / row_bytes.max(1)).clamp(MIN_BATCH_ROWS, SCAN_BATCH_ROWS)
 }
 
-/// How the columns of a file become those of the table.
+/// The mapping from a file's columns to the table's.
 struct FileColumns {
     /// Columns of the file that are read, ascending.
     wanted: Vec<usize>,
-    /// Those of them that hold UUIDs to be loaded as text.
+    /// The wanted columns that hold UUIDs to be loaded as text.
     uuids: Vec<usize>,
-    /// The name of each column of the file.
     names: Vec<String>,
     rules: Rules,
     zone: Tz,
-    /// `zone`, unless it is UTC.
+    /// `zone`, or `None` if it is UTC.
     shift: Option<Tz>,
 }
 
@@ -151,12 +150,12 @@ impl FileColumns {
         Ok(FileColumns { wanted, uuids, names, rules, zone, shift: (options.timezone != "UTC").then_some(zone) })
     }
 
-    /// The rows of a batch that fit the table; `first` is the number of rows before it.
+    /// Convert a batch and return the rows that fit the table; `first` is the number of rows before the batch.
     fn convert(&self, schema: &Schema, batch: &RecordBatch, first: u64, rejects: &mut Rejects) -> Result<RecordBatch> {
         let unreadable = |at: usize, error: ArrowError| {
             Error::invalid(format!("column '{}' cannot be read: {error}", self.names[at]))
         };
-        // By position in the file.
+        // Indexed by column position in the file.
         let mut read: Vec<Option<ArrayRef>> = vec![None; self.names.len()];
         for (&at, array) in self.wanted.iter().zip(batch.columns()) {
             let array = if self.uuids.contains(&at) { arrays::uuids_to_text(array) } else { arrays::plain(array) };

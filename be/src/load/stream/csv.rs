@@ -1,10 +1,10 @@
-//! Text into records and fields, chunk by chunk, without copying fields.
+//! Splits CSV text into records and fields, chunk by chunk, without copying fields.
 //!
-//! A record ends at the line delimiter (with `\n` a `\r` before it belongs to it) or at the end of the file. With an
-//! enclosing byte, a field that begins with it runs to the next one; separators and delimiters inside are text, a doubled
-//! enclosing byte or one after the escape byte is literal, and what follows the closing one up to the separator is kept.
-//! Such text after a field of several lines is an error: a stray quote has paired with the opening quote of a later row.
-//! `\N` is NULL unless it is enclosed. Empty records and a byte order mark at the beginning are skipped.
+//! A record ends at the line delimiter (a `\r` before a line feed delimiter is part of it) or at the end of the file.
+//! If a quote character (`enclose`) is set, a field that starts with it runs to the closing quote. Separators and
+//! delimiters inside are text, a doubled or escaped quote is literal, and text between the closing quote and the
+//! separator is kept. Such text after a multi-line field is an error: a stray quote has paired with the opening quote
+//! of a later row. An unquoted `\N` is NULL. Empty records and a leading byte order mark are skipped.
 
 use super::options::Shape;
 use super::preamble::Preamble;
@@ -15,14 +15,14 @@ use std::ops::Range;
 const NULL: &[u8] = b"\\N";
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// Cuts text.
+/// An incremental CSV tokenizer.
 #[derive(Debug)]
 pub struct Reader {
     shape: Shape,
     buffer: Vec<u8>,
-    /// Where the next record begins.
+    /// Offset of the next record in `buffer`.
     start: usize,
-    /// No delimiter begins before this.
+    /// The search for a delimiter resumes at this offset.
     scanned: usize,
     began: bool,
     ended: bool,
@@ -33,7 +33,7 @@ pub struct Reader {
     /// The fields of the current record that continue after their closing quote.
     overruns: Vec<Overrun>,
     fields: Vec<Field>,
-    /// Enclosed fields with something literal in them, without what made it literal.
+    /// Unescaped copies of the quoted fields that contain doubled or escaped quotes.
     scratch: Vec<u8>,
 }
 
@@ -61,7 +61,7 @@ enum Place {
 /// One record; it borrows the reader.
 #[derive(Debug)]
 pub struct Record<'a> {
-    /// The whole of it, without the delimiter.
+    /// The whole record, without the delimiter.
     pub line: &'a [u8],
     buffer: &'a [u8],
     scratch: &'a [u8],
@@ -74,7 +74,7 @@ pub struct Record<'a> {
 }
 
 impl Record<'_> {
-    /// How many fields it has.
+    /// Number of fields.
     pub fn width(&self) -> usize {
         self.fields.len()
     }
@@ -95,12 +95,12 @@ impl Record<'_> {
 }
 
 impl Reader {
-    /// For a file of this shape.
+    /// Create a reader for the CSV dialect `shape`.
     pub fn new(shape: Shape) -> Reader {
         Reader::with_columns(shape, &[])
     }
 
-    /// Also checks the header against the expected columns.
+    /// Like [`Reader::new`], but also checks the header against the expected columns.
     pub(super) fn with_columns(shape: Shape, columns: &[String]) -> Reader {
         let preamble = Preamble::new(&shape, columns);
         Reader {
@@ -124,7 +124,7 @@ impl Reader {
         self.preamble.names()
     }
 
-    /// More of the file.
+    /// Append the next chunk of the file.
     pub fn feed(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.start);
         self.scanned -= self.start;
@@ -139,7 +139,7 @@ impl Reader {
         }
     }
 
-    /// That was all.
+    /// Mark the end of the input.
     pub fn finish(&mut self) {
         self.ended = true;
     }
@@ -222,7 +222,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Find the next record and its fields: from, to.
+    /// Find the next record and its fields. Returns the record's start and end offsets.
     fn advance(&mut self) -> Result<Option<(usize, usize)>> {
         if self.start == self.buffer.len() {
             return Ok(None);
@@ -241,7 +241,7 @@ impl Reader {
         Ok(Some((from, to)))
     }
 
-    /// Without enclosing: find the delimiter, then the separators. Returns the end of the record and the next one's begin.
+    /// Parse a record without quoting. Returns its end offset and the start of the next record.
     fn split(&mut self) -> Option<(usize, usize)> {
         let found = find(&self.buffer, self.scanned, &self.shape.delimiter);
         let (mut to, next) = match found {
@@ -275,7 +275,7 @@ impl Reader {
         Some((to, next))
     }
 
-    /// With enclosing: one field after the other.
+    /// Parse a record with quoting enabled, field by field.
     fn walk(&mut self) -> Option<(usize, usize)> {
         self.fields.clear();
         self.scratch.clear();
@@ -290,7 +290,7 @@ impl Reader {
             let (to, end) = self.field_end(rest)?;
             match begin {
                 Some(field) if rest == to => self.fields.push(field),
-                // Text after the closing byte: the field is what was enclosed and that text.
+                // Text follows the closing quote: the field is the quoted part plus that text.
                 Some(field) => {
                     self.overruns.push(Overrun { quoted: at..rest, tail: rest..to });
                     let from = self.scratch.len();
@@ -311,7 +311,7 @@ impl Reader {
         }
     }
 
-    /// The enclosed field that begins at `at` and where it ends; `Some(None)` when none does, `None` when more is needed.
+    /// The quoted field at `at` and its end offset; `Some(None)` if it is unquoted, `None` if more input is needed.
     fn enclosed(&mut self, at: usize) -> Option<Option<(Field, usize)>> {
         let enclose = self.shape.enclose?;
         if self.buffer.get(at) != Some(&enclose) {
@@ -350,11 +350,11 @@ impl Reader {
                 position += 1;
             }
         }
-        // Never closed: at the end of the file it is plain text.
+        // The quote is not closed: at the end of the file, treat the field as plain text.
         if self.ended { Some(None) } else { None }
     }
 
-    /// Where the field that goes on at `from` ends, and what ends it.
+    /// The end offset and terminator of the field that continues at `from`.
     fn field_end(&self, from: usize) -> Option<(usize, End)> {
         let (separator, delimiter) = (&self.shape.separator, &self.shape.delimiter);
         let mut at = from;
@@ -381,7 +381,6 @@ enum End {
     Record(usize),
 }
 
-/// The first place of `needle` in `hay` at or after `from`.
 fn find(hay: &[u8], from: usize, needle: &[u8]) -> Option<usize> {
     let (first, others) = needle.split_first()?;
     let mut at = from;

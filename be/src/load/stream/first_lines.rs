@@ -8,7 +8,6 @@ pub(super) fn is_quoted(field: &[u8]) -> bool {
     matches!(field.trim_ascii(), [b'"', .., b'"'])
 }
 
-/// Whether a field is one of these column names.
 fn is_name(field: &[u8], names: &[String]) -> bool {
     let field = field.trim_ascii();
     let field = if is_quoted(field) { &field[1..field.len() - 1] } else { field };
@@ -30,7 +29,7 @@ pub(super) fn check_not_json(sample: &[u8], width: usize) -> Result<()> {
     Ok(())
 }
 
-/// Fail if the header is a row of data: it names no column, and has a number or date wherever a column takes one.
+/// Fail if the header is a data row: it names no column, and has a number or date for every numeric or date column.
 pub(super) fn check_header(header: &[String], names: &[String], schema: &Schema) -> Result<()> {
     let takes_digits = |name: &String| {
         let kind = schema.index_of(name).map(|at| schema.columns[at].kind);
@@ -52,7 +51,7 @@ pub(super) fn check_header(header: &[String], names: &[String], schema: &Schema)
     Ok(())
 }
 
-/// Fail if a title was taken for the header, so that the real header would become a row.
+/// Fail if a title line was mistaken for the header, so that the real header would become a row.
 pub(super) fn check_first_row(record: &Record<'_>, names: &[String]) -> Result<()> {
     let has_header = record.header.iter().any(|field| is_name(field.as_bytes(), names));
     if !has_header && record.width() == names.len() && is_names(record, names) {

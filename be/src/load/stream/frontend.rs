@@ -1,4 +1,5 @@
-//! What a load asks of the leading frontend. Calls follow the leader: each try goes to the one that greeted last.
+//! Calls from a load to the leader frontend. Each attempt goes to the frontend that most recently announced itself as
+//! leader.
 
 use crate::cluster::Cluster;
 use crate::limits::FRONTEND_CALL;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// A commit is tried for about a minute: a new leader is elected in seconds.
+/// A commit is retried for about a minute; electing a new leader takes seconds.
 const COMMIT: Policy = Policy { attempts: 16, first_ms: 200, max_ms: 5_000 };
 /// If the abort is lost, the leader sees from heartbeats that the load has no coordinator, and aborts it.
 const ABORT: Policy = Policy { attempts: 3, first_ms: 100, max_ms: 400 };
@@ -28,7 +29,7 @@ pub async fn begin(cluster: &Cluster, request: &v1::BeginLoadRequest) -> Result<
         .await
 }
 
-/// Commit. An error of a transient kind means that it is not known whether it did.
+/// Commit a transaction. After a transient error, the outcome is unknown.
 pub async fn finish(cluster: &Cluster, request: &v1::FinishLoadRequest) -> Result<v1::FinishLoadReply> {
     COMMIT
         .run(|| async {
@@ -38,7 +39,7 @@ pub async fn finish(cluster: &Cluster, request: &v1::FinishLoadRequest) -> Resul
         .await
 }
 
-/// The second half of a two-phase load; the transaction it was about.
+/// Commit or abort a two-phase load. Returns the transaction id.
 pub async fn end(cluster: &Cluster, request: &v1::EndLoadRequest) -> Result<u64> {
     let tries = AtomicU32::new(0);
     let ended = COMMIT.run(|| async {
@@ -50,7 +51,7 @@ pub async fn end(cluster: &Cluster, request: &v1::EndLoadRequest) -> Result<u64>
     ended.await.map(|reply| reply.transaction_id)
 }
 
-/// Give a transaction up.
+/// Abort a transaction.
 pub async fn abort(cluster: &Cluster, transaction_id: u64, reason: &str) {
     let request = v1::AbortLoadRequest { transaction_id, reason: reason.to_owned() };
     let aborted = ABORT
@@ -64,7 +65,7 @@ pub async fn abort(cluster: &Cluster, transaction_id: u64, reason: &str) {
     }
 }
 
-/// Whether this is a user of the cluster who may see what is asked for.
+/// Ask the leader to check the user's credentials and privilege for the request.
 pub async fn login(cluster: &Cluster, request: &v1::CheckLoginRequest) -> Result<()> {
     Policy::CALL
         .run(|| async {
@@ -74,7 +75,7 @@ pub async fn login(cluster: &Cluster, request: &v1::CheckLoginRequest) -> Result
         .await
 }
 
-/// What became of the load that took a label, from the frontend's refusal.
+/// The status of the load that already uses a label, derived from the frontend's error.
 pub fn existing_status(refusal: &Error) -> Option<&'static str> {
     match refusal.reason()? {
         Reason::LabelRunning => Some("RUNNING"),

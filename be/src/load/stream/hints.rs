@@ -12,7 +12,6 @@ pub(super) const ENCODING: &str =
     "the file may be in another encoding, such as Windows-1252 or GBK; convert it to UTF-8, for example with iconv";
 pub(super) const QUOTES: &str = "the fields seem to be quoted; set enclose:\"";
 
-/// A reason followed by its hint, if there is one.
 pub(super) fn append(reason: String, hint: Option<String>) -> String {
     match hint {
         Some(hint) => format!("{reason} Hint: {hint}"),
@@ -20,7 +19,7 @@ pub(super) fn append(reason: String, hint: Option<String>) -> String {
     }
 }
 
-/// For a CSV line with `found` fields instead of `wanted`.
+/// The hint for a CSV line with `found` fields instead of `wanted`.
 pub(super) fn for_width(line: &[u8], shape: &Shape, found: usize, wanted: usize) -> String {
     let unquoted: Vec<u8> = line.split(|byte| *byte == b'"').step_by(2).flatten().copied().collect();
     let other = SEPARATORS.iter().filter(|(separator, _)| shape.separator != [*separator]);
@@ -48,7 +47,7 @@ pub(super) fn for_width(line: &[u8], shape: &Shape, found: usize, wanted: usize)
     }
 }
 
-/// For a field that is not a value of its column's type.
+/// The hint for a field that is not a valid value of its column's type.
 pub(super) fn for_value(kind: ColumnType, field: &[u8]) -> Option<String> {
     let Ok(text) = std::str::from_utf8(field.trim_ascii()) else { return Some(ENCODING.to_owned()) };
     let is_time = matches!(kind, ColumnType::Date | ColumnType::DateTime { .. });
@@ -71,7 +70,7 @@ pub(super) fn for_value(kind: ColumnType, field: &[u8]) -> Option<String> {
     Some(hint.to_owned())
 }
 
-/// For a JSON document that gave no row.
+/// The hint for a JSON document that produced no row.
 pub(super) fn for_document(document: &[u8], by_line: bool) -> Option<String> {
     let Ok(text) = std::str::from_utf8(document.trim_ascii()) else { return Some(ENCODING.to_owned()) };
     let is_invalid = || serde_json::from_str::<serde::de::IgnoredAny>(text).is_err();

@@ -19,7 +19,7 @@ use coffer_stdx::{Error, ErrorKind, Result};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-/// The routes of loads.
+/// The HTTP routes for loads.
 pub fn routes(deps: StreamDeps) -> Router {
     Router::new()
         .route("/api/{db}/{table}/_stream_load", put(stream_load))
@@ -54,7 +54,7 @@ async fn stream_load(
     };
     let request =
         Request { database, table, credentials, client: client.to_string(), options, base_url: base_url(&headers) };
-    // In a task of its own, so that a client that goes away does not stop it between two steps.
+    // Run in a separate task, so that a client disconnect cannot cancel the load between two steps.
     let shutdown = deps.shutdown.clone();
     let load = shutdown.spawn(async move { run::run(&deps, request, &mut intake).await });
     match load.await {
@@ -81,14 +81,14 @@ async fn end_of_table(
     end(deps, place, client, headers).await
 }
 
-/// The second half of a two-phase load.
+/// Commit or abort a two-phase load.
 async fn end(deps: StreamDeps, place: (String, String), client: SocketAddr, headers: HeaderMap) -> Response {
     let request = match end_request(place, client, &headers) {
         Ok(request) => request,
         Err(error) => return ended(&Err(error), ""),
     };
     let deed = if request.commit { "commit" } else { "abort" };
-    // In a task of its own, so that a client that goes away does not stop it between two tries.
+    // Run in a separate task, so that a client disconnect cannot cancel the call between two attempts.
     let shutdown = deps.shutdown.clone();
     let done = shutdown.spawn(async move { frontend::end(&deps.load.cluster, &request).await }).await;
     ended(&done.unwrap_or_else(|_| Err(Error::bug("it panicked; see the log of this backend"))), deed)
@@ -132,7 +132,7 @@ fn end_request(
     })
 }
 
-/// The answer that clients of the classic system read.
+/// The reply to a two-phase commit or abort, in the format that Doris clients expect.
 fn ended(done: &Result<u64>, deed: &str) -> Response {
     let (status, message) = match done {
         Ok(id) => ("Success", format!("transaction [{id}] {deed} successfully.")),
@@ -174,7 +174,7 @@ fn base_url(headers: &HeaderMap) -> String {
     format!("{}://{host}", coffer_proto::tls::http_scheme())
 }
 
-/// Rows of a table are in it: who may load into the table may read it.
+/// Serve an error log. It contains table rows, so reading it requires the privilege to load into that table.
 async fn error_log(
     State(deps): State<StreamDeps>,
     Query(query): Query<HashMap<String, String>>,
@@ -192,7 +192,7 @@ async fn error_log(
     }
 }
 
-/// Whether a request comes from a user of the cluster, who may load into this table where one is given. The leader knows.
+/// Ask the leader whether the request has valid credentials and, if `table` is given, the privilege to load into it.
 pub async fn login(
     deps: &StreamDeps,
     client: SocketAddr,

@@ -39,7 +39,7 @@ pub(super) fn with_nested_micros(metadata: ArrowReaderMetadata) -> Result<ArrowR
     ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
 }
 
-/// `chosen` says for each leaf, depth first, whether it becomes a timestamp in microseconds.
+/// Changes the chosen leaves to microsecond timestamps. `chosen` yields one flag per leaf, depth first.
 fn retype(field: &FieldRef, chosen: &mut dyn Iterator<Item = bool>, zone: &Option<Arc<str>>) -> FieldRef {
     let kind = match field.data_type() {
         DataType::List(element) => DataType::List(retype(element, chosen, zone)),
@@ -60,14 +60,15 @@ fn retype(field: &FieldRef, chosen: &mut dyn Iterator<Item = bool>, zone: &Optio
 /// Reads the INT96 columns of a file as seconds, in step with the main reader.
 pub(super) struct Int96Columns {
     seconds: ParquetRecordBatchReader,
-    /// Their positions in the main reader's batches.
+    /// Positions of the INT96 columns in the main reader's batches.
     positions: Vec<usize>,
-    /// The zone of those that have none.
+    /// The zone for INT96 columns that have none.
     zone: Option<Arc<str>>,
 }
 
 impl Int96Columns {
-    /// For a main reader of the `wanted` columns (ascending) in batches of `rows`; `None` if none of them can wrap.
+    /// Open a second reader to match a main reader of the `wanted` columns (ascending) in batches of `rows`. Returns
+    /// `None` if no wanted column can wrap.
     pub(super) fn open(
         file: &File,
         metadata: &ArrowReaderMetadata,

@@ -1,5 +1,5 @@
-//! The body of a request: counted, bounded, and read to its end when nobody wants it any more, because a client that
-//! still sends may miss an early answer.
+//! Reads a request body with a size limit. An unwanted body is drained, because a client that is still sending may miss
+//! an early reply.
 
 use super::read;
 use axum::body::{Body, BodyDataStream};
@@ -11,7 +11,7 @@ use tokio_stream::StreamExt;
 const DRAIN_BYTES: u64 = 256 << 20;
 const DRAIN_TIME: Duration = Duration::from_secs(10);
 
-/// Reads a body.
+/// A request body reader that counts bytes and enforces a size limit.
 #[derive(Debug)]
 pub struct Intake {
     stream: BodyDataStream,
@@ -19,12 +19,12 @@ pub struct Intake {
     bytes: u64,
     waited: Duration,
     ended: bool,
-    /// The client sends nothing before it is told to continue, which the first read does.
+    /// The client is waiting for `100 Continue`, which the first read sends.
     waits: bool,
 }
 
 impl Intake {
-    /// At most `limit` bytes; `waits` when the request says `Expect: 100-continue`.
+    /// Read at most `limit` bytes; set `waits` if the request has `Expect: 100-continue`.
     pub fn new(body: Body, limit: u64, waits: bool) -> Intake {
         Intake { stream: body.into_data_stream(), limit, bytes: 0, waited: Duration::ZERO, ended: false, waits }
     }
@@ -67,7 +67,7 @@ impl Intake {
         self.waited
     }
 
-    /// Read and forget the rest, within limits; nothing of a client that still waits.
+    /// Discard the rest of the body, within size and time limits, unless the client still awaits `100 Continue`.
     pub async fn drain(&mut self) {
         if self.waits {
             return;
@@ -81,7 +81,7 @@ impl Intake {
                 }
             }
         };
-        // What is left after that is cut off with the connection.
+        // Anything left after the timeout is dropped with the connection.
         let _ = tokio::time::timeout(DRAIN_TIME, drain).await;
     }
 }

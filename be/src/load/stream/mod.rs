@@ -1,9 +1,8 @@
-//! Stream load: one file over HTTP into one table.
+//! Stream load: loads one file over HTTP into one table.
 //!
-//! Bottom to top: [`unpack`], `sniff`, `preamble`, `hints`, `int96`, `arrays`, [`csv`], `first_lines`, [`text`], [`json`],
-//! [`columnar`] with [`options`] (headers), [`words`] and [`expression`],
-//! bytes to batches, pure | `read` (one file) | [`frontend`],
-//! [`intake`], [`reply`] | [`run`] (one load) | [`http`].
+//! Layers, bottom to top: pure conversion of bytes to batches ([`unpack`], `sniff`, `preamble`, `hints`, `int96`,
+//! `arrays`, [`csv`], `first_lines`, [`text`], [`json`], [`columnar`], with [`options`], [`words`] and [`expression`]
+//! for the headers) | `read` (one file) | [`frontend`], [`intake`], [`reply`] | [`run`] (one load) | [`http`].
 
 mod arrays;
 pub mod columnar;
@@ -34,15 +33,15 @@ use crate::load::rejects::ErrorLogs;
 use coffer_stdx::shutdown::Shutdown;
 use std::sync::Arc;
 
-/// What stream loads need from outside.
+/// The dependencies of stream loads.
 #[derive(Debug, Clone)]
 pub struct StreamDeps {
-    /// What every load needs.
+    /// The dependencies shared by all kinds of load.
     pub load: LoadDeps,
-    /// Reasons of filtered rows.
+    /// The error logs that list filtered rows.
     pub error_logs: ErrorLogs,
-    /// Says how large a body may be.
+    /// The backend's configuration, for the body size limit.
     pub config: Arc<Config>,
-    /// Waits for running loads.
+    /// Lets shutdown wait for running loads.
     pub shutdown: Shutdown,
 }

@@ -1,5 +1,5 @@
-//! The headers of a stream load. Headers that would change the meaning of a load and are not supported fail it; headers
-//! that only tune how it runs are taken and ignored.
+//! Parses the headers of a stream load. Unsupported headers fail the load if they would change its meaning, and are
+//! ignored if they only tune performance.
 
 use super::expression::{Clock, Expression};
 use super::json_syntax::path::Path;
@@ -7,48 +7,48 @@ use super::words::{Words, where_clause};
 use coffer_stdx::{Error, Result};
 use coffer_table::{Predicate, zone};
 
-/// What a load asks for.
+/// The options of a stream load.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Options {
-    /// `label`; one is made up when absent.
+    /// `label`; generated if absent.
     pub label: Option<String>,
-    /// `comment`, shown again in the answer.
+    /// `comment`; echoed in the reply.
     pub comment: String,
-    /// `format`.
+    /// The `format` header.
     pub format: Format,
-    /// `compress_type`.
+    /// The `compress_type` header.
     pub compression: Compression,
-    /// How text is cut.
+    /// The CSV dialect.
     pub shape: Shape,
     /// `columns`: names of the file's columns in file order; absent: the table's columns.
     pub columns: Option<Vec<String>>,
-    /// `columns`: table columns that take something else than the column of the file with their name.
+    /// `columns`: table columns that are assigned a value instead of the file column of the same name.
     pub assigned: Assignments,
-    /// Names that expressions may use beside the columns of the file, with their values; `None` is NULL.
+    /// Named constants that expressions may use in addition to the file's columns; `None` is NULL.
     pub constants: Vec<(String, Option<String>)>,
-    /// `partitions`: only into these; none: into all.
+    /// `partitions`: the partitions to load; empty means all.
     pub partitions: Vec<String>,
-    /// `where`: rows that do not meet it are not loaded.
+    /// `where`: only matching rows are loaded.
     pub chosen: Option<Predicate>,
-    /// The positions of its conditions that order a column against an unquoted number.
+    /// Indices of the `where` conditions that compare a column with an unquoted number by `<`, `<=`, `>` or `>=`.
     pub numeric_conditions: Vec<usize>,
-    /// `max_filter_ratio`: the largest part of rows that may be left out.
+    /// `max_filter_ratio`: the largest fraction of rows that may be rejected.
     pub max_filter_ratio: f64,
-    /// `timeout`, seconds; 0: what the cluster's option `load_timeout_s` says.
+    /// `timeout`, in seconds; 0 selects the cluster option `load_timeout_s`.
     pub timeout_s: u32,
-    /// `two_phase_commit`: the client is to say commit or abort.
+    /// `two_phase_commit`: the client commits or aborts in a separate request.
     pub two_phase: bool,
-    /// `strict_mode`: false makes NULL of a value that does not fit a nullable column; true refuses even an empty field of
-    /// a number, date or time, which is NULL otherwise.
+    /// `strict_mode`: false loads an invalid value of a nullable column as NULL; true also rejects empty number, date
+    /// and time fields, which are NULL otherwise.
     pub strict: Option<bool>,
-    /// `timezone`: of `now()` and the like, and the zone that timestamps with a zone or offset are converted to.
+    /// `timezone`: the zone of `now()` and similar functions, and the target zone for timestamps with a zone or offset.
     pub timezone: String,
 }
 
-/// Kind of file.
+/// The file format.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Format {
-    /// Text.
+    /// Delimited text.
     Csv,
     /// JSON.
     Json(Json),
@@ -56,15 +56,15 @@ pub enum Format {
     Parquet,
 }
 
-/// Columns of the table by name, and what goes into them.
+/// Pairs of a table column name and its assigned value.
 pub type Assignments = Vec<(String, Assigned)>;
 
-/// What `columns` puts into a column of the table.
+/// The value that `columns` assigns to a table column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Assigned {
     /// A column of the file, by name.
     Copy(String),
-    /// The same for all rows, as a load file would have it; `None` is NULL.
+    /// A constant, written as in a load file; `None` is NULL.
     Constant(Option<String>),
     /// An [`Expression`].
     Computed(String),
@@ -73,7 +73,7 @@ pub enum Assigned {
 /// How the body is compressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Compression {
-    /// Not at all.
+    /// Uncompressed.
     Plain,
     /// gzip.
     Gzip,
@@ -83,35 +83,35 @@ pub enum Compression {
     Zstd,
 }
 
-/// How JSON documents make rows.
+/// Options that map JSON documents to rows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Json {
-    /// `read_json_by_line`: each line is a document; as long as neither it nor `strip_outer_array` is set, too.
+    /// `read_json_by_line`: each line is a document. This is the default unless `strip_outer_array` is set.
     pub by_line: bool,
     /// `strip_outer_array`: a document is an array of rows.
     pub strip_outer_array: bool,
-    /// `json_root`: where in a document that is.
+    /// `json_root`: the path of the row, or array of rows, within a document.
     pub root: Option<Path>,
-    /// `jsonpaths`: where in a row the values are.
+    /// `jsonpaths`: the path of each value within a row.
     pub paths: Option<Vec<Path>>,
 }
 
-/// How text is cut into rows and fields.
+/// The CSV dialect: how text is split into rows and fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shape {
-    /// Between fields.
+    /// The field separator.
     pub separator: Vec<u8>,
-    /// Between rows.
+    /// The row delimiter.
     pub delimiter: Vec<u8>,
-    /// Around fields that may hold separators and delimiters.
+    /// The quote character around fields that may contain separators and delimiters.
     pub enclose: Option<u8>,
     /// Makes the next byte literal inside enclosed fields.
     pub escape: Option<u8>,
-    /// Take off `"` around fields.
+    /// Strip `"` from both ends of fields.
     pub trim_double_quotes: bool,
-    /// Rows at the beginning that are not data.
+    /// Number of leading lines that are not data.
     pub skip_lines: u64,
-    /// How many of those, at their end, are the header: 1 for names, 2 for names and types.
+    /// How many of the last `skip_lines` lines are the header: 1 for names, 2 for names and types.
     pub header_lines: u64,
 }
 
@@ -147,7 +147,7 @@ const UNSUPPORTED: &[(&str, &[&str])] = &[
     ("envelope", &[]),
     ("content-encoding", &["identity"]),
 ];
-/// Headers that StarRocks has under another name.
+/// Header names and their StarRocks aliases.
 const ALIASES: [(&str, &str); 3] =
     [("line_delimiter", "row_delimiter"), ("skip_lines", "skip_header"), ("compress_type", "compression")];
 
@@ -218,7 +218,7 @@ impl Options {
 }
 
 impl Options {
-    /// The time of the load in its zone.
+    /// The current time in the load's time zone.
     pub fn clock(&self) -> Result<Clock> {
         zone::zone(&self.timezone).map(Clock::of)
     }
@@ -277,7 +277,7 @@ fn parse_json(text: impl Fn(&str) -> Result<Option<String>>) -> Result<Json> {
     })
 }
 
-/// `a, b, c = a, d = 'x', e = a * 2`: the columns of the file, and what else goes into columns of the table.
+/// Parse `a, b, c = a, d = 'x', e = a * 2` into the file's columns and the assignments to table columns.
 fn parse_columns(list: &str) -> Result<(Vec<String>, Assignments)> {
     let mut words = Words::new("columns", list);
     let (mut names, mut taken): (Vec<String>, Vec<(String, &str)>) = (Vec::new(), Vec::new());
@@ -310,7 +310,8 @@ fn parse_columns(list: &str) -> Result<(Vec<String>, Assignments)> {
     Ok((names, assigned))
 }
 
-/// What stands behind `column =`. What is alone there is a value or a column, whatever signs are in its name.
+/// Parse the right side of `column =`. A lone token is a literal or a column, even if its name contains operator
+/// characters.
 pub(crate) fn assigned(text: &str, names: &[String]) -> Result<Assigned> {
     let mut words = Words::new("columns", text);
     if words.eat_word("null") && words.at_end() {
@@ -333,7 +334,6 @@ pub(crate) fn assigned(text: &str, names: &[String]) -> Result<Assigned> {
     Ok(Assigned::Computed(text.to_owned()))
 }
 
-/// `a, b`.
 fn parse_names(header: &'static str, list: &str) -> Result<Vec<String>> {
     let mut words = Words::new(header, list);
     let mut names = vec![words.name()?];
@@ -365,7 +365,7 @@ fn flag(name: &str, text: Option<String>) -> Result<Option<bool>> {
 
 fn one_byte(name: &str, value: Option<&[u8]>) -> Result<Option<u8>> {
     let Some(value) = value.filter(|value| !value.is_empty()) else { return Ok(None) };
-    // A lone backslash is the usual escape and begins no sequence.
+    // A lone backslash is the usual escape character, not the start of an escape sequence.
     let bytes = if value == b"\\" { value.to_vec() } else { unescape(name, value)? };
     match bytes.as_slice() {
         [byte] => Ok(Some(*byte)),

@@ -66,7 +66,7 @@ impl Preamble {
         if self.header_seen == 1 { self.check_names(&words) } else { check_types(&words) }
     }
 
-    /// The file ended without a row: fail unless it really has none.
+    /// Called when the file ends without a data row. Fails if a row may have been skipped by mistake.
     pub(super) fn check_empty_file(&self) -> Result<()> {
         if self.header_in_doubt {
             return Err(ambiguous_header());

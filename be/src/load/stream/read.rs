@@ -1,7 +1,7 @@
 //! Reads one file into a load, whether it comes over HTTP or from a store.
 //!
-//! Body, parser and router run side by side with small queues between them, so a file of any size needs little memory and
-//! the slowest of the three sets the pace.
+//! The body reader, parser and router run concurrently with small queues between them, so memory use is low for any
+//! file size and the slowest stage sets the pace.
 
 use super::columnar;
 use super::json::rows::JsonParser;
@@ -24,9 +24,9 @@ use std::io::{Seek, Write};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Chunks of the body waiting for the parser.
+/// Capacity of the queue of body chunks for the parser.
 const CHUNKS: usize = 4;
-/// Batches waiting for the router.
+/// Capacity of the queue of batches for the router.
 const BATCHES: usize = 2;
 
 /// The bytes of a file.
@@ -35,11 +35,10 @@ pub(crate) trait Body: Send {
     fn next_chunk(&mut self) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 }
 
-/// The rows of one file.
 #[derive(Debug)]
 pub(crate) struct Counts {
     pub(crate) total: u64,
-    /// Those that `where` excluded.
+    /// Rows that `where` excluded.
     pub(crate) unselected: u64,
     pub(crate) rejects: Rejects,
 }
@@ -68,14 +67,14 @@ pub(crate) async fn read_file(
         }
     };
     let (parsed, routed) = tokio::join!(parsing, route(coordinator, chosen.as_ref(), receiver));
-    // A router that failed ends the parser, so its error is the cause.
+    // A router failure also stops the parser, so report the router's error first.
     let (unroutable, unselected) = routed?;
     let mut counts = Counts { unselected, ..parsed? };
     counts.rejects.merge(unroutable);
     Ok(counts)
 }
 
-/// Send the chosen rows on their way; those that have nowhere to go, and how many were not chosen.
+/// Pass the rows that match `where` to the coordinator. Returns (rows without a partition, excluded row count).
 async fn route(
     coordinator: &mut Coordinator,
     chosen: Option<&RowFilter>,
@@ -104,7 +103,7 @@ fn emit_to(batches: mpsc::Sender<RecordBatch>) -> impl FnMut(RecordBatch) -> Res
     move |batch| batches.blocking_send(batch).map_err(|_| Error::cancelled("the load failed"))
 }
 
-/// Takes a file from its beginning to its end.
+/// An incremental parser that consumes a file from start to end.
 trait Parser: Send + 'static {
     fn feed(&mut self, chunk: &[u8], emit: &mut dyn FnMut(RecordBatch) -> Result<()>) -> Result<()>;
     fn finish(self, emit: &mut dyn FnMut(RecordBatch) -> Result<()>) -> Result<(u64, Rejects)>;
@@ -180,7 +179,7 @@ async fn parse_parquet(
     .await
 }
 
-/// A file without a name: Parquet is read from its end, so all of it must be here first.
+/// Create an unlinked spool file. Parquet is read from its footer, so the whole body must be stored first.
 async fn spool_file(deps: &LoadDeps) -> Result<(File, Arc<Disk>)> {
     let store = deps.store.clone();
     blocking(move || {

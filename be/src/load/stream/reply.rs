@@ -1,39 +1,39 @@
-//! The JSON answer of a stream load. Field names and order are those that clients parse; the HTTP status is 200 also when
-//! the load failed.
+//! The JSON reply of a stream load. Clients depend on the field names and order. The HTTP status is 200 even if the
+//! load failed.
 
 use coffer_stdx::{Error, ErrorKind};
 use serde::Serialize;
 
-/// The answer.
+/// The reply of a stream load.
 #[derive(Debug, Clone, Serialize, Default)]
 #[serde(rename_all = "PascalCase")]
 pub struct Reply {
-    /// The transaction; -1 when none was opened.
+    /// The transaction id; -1 if none was opened.
     pub txn_id: i64,
-    /// The label, given or made up.
+    /// The label, supplied or generated.
     pub label: String,
     /// The header `comment`.
     pub comment: String,
-    /// Whether it waits for commit or abort, as a text.
+    /// `"true"` for a two-phase load, otherwise `"false"`.
     pub two_phase_commit: &'static str,
-    /// How it ended.
+    /// The outcome of the load.
     pub status: Outcome,
     /// With `Label Already Exists`: RUNNING, PRECOMMITTED or FINISHED.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub existing_job_status: Option<&'static str>,
-    /// `OK`, or what went wrong.
+    /// `OK`, or the error message.
     pub message: String,
-    /// Rows of the file.
+    /// Rows in the file.
     pub number_total_rows: u64,
-    /// Rows in the table.
+    /// Rows loaded into the table.
     pub number_loaded_rows: u64,
-    /// Rows left out.
+    /// Rows rejected as invalid.
     pub number_filtered_rows: u64,
-    /// Rows for which `where` does not hold.
+    /// Rows that `where` excluded.
     pub number_unselected_rows: u64,
     /// Bytes of the body.
     pub load_bytes: u64,
-    /// Time in all.
+    /// Total time.
     pub load_time_ms: u64,
     /// Time to open the transaction.
     pub begin_txn_time_ms: u64,
@@ -45,10 +45,10 @@ pub struct Reply {
     pub write_data_time_ms: u64,
     /// Time to commit and become visible.
     pub commit_and_publish_time_ms: u64,
-    /// Where the reasons of filtered rows are.
+    /// URL of the error log that lists the filtered rows.
     #[serde(rename = "ErrorURL", skip_serializing_if = "Option::is_none")]
     pub error_url: Option<String>,
-    /// Answer with HTTP 401.
+    /// Whether to reply with HTTP 401.
     #[serde(skip)]
     pub denied: bool,
 }
@@ -56,21 +56,21 @@ pub struct Reply {
 /// How a load ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Default)]
 pub enum Outcome {
-    /// Visible.
+    /// Committed and visible.
     Success,
-    /// Committed, not visible yet; it must not be sent again.
+    /// Committed but not yet visible; the client must not resend the data.
     #[serde(rename = "Publish Timeout")]
     PublishTimeout,
     /// Another load has the label.
     #[serde(rename = "Label Already Exists")]
     LabelAlreadyExists,
-    /// Nothing was loaded, unless the message says that it is not known.
+    /// Nothing was loaded, unless the message says that the outcome is unknown.
     #[default]
     Fail,
 }
 
 impl Outcome {
-    /// The name in the answer and in metrics.
+    /// The name used in the reply and in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Outcome::Success => "Success",
@@ -82,7 +82,7 @@ impl Outcome {
 }
 
 impl Reply {
-    /// The answer to a load that has not got anywhere.
+    /// The initial reply, before a transaction is opened.
     pub fn new(label: &str, comment: &str) -> Reply {
         Reply {
             txn_id: -1,
@@ -93,7 +93,7 @@ impl Reply {
         }
     }
 
-    /// The load failed.
+    /// Mark the load as failed with `error`.
     pub fn fail(mut self, error: &Error) -> Reply {
         self.status = Outcome::Fail;
         self.denied = error.kind() == ErrorKind::Denied;

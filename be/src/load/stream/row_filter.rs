@@ -1,4 +1,5 @@
-//! Applies a load's `where` to batches. A text column that is ordered against an unquoted number is compared as DOUBLE. Pure.
+//! Applies a load's `where` to batches. In a range comparison with an unquoted number, a text column is compared as
+//! DOUBLE. Pure.
 
 use super::options::Options;
 use crate::tablet::rowset::from_arrow;
@@ -11,13 +12,13 @@ use coffer_table::{Column, ColumnType, Schema};
 #[derive(Debug)]
 pub(super) struct RowFilter {
     filter: Filter,
-    /// The text columns that `filter` expects again as numbers, after the table's columns.
+    /// The text columns that are appended to each batch as DOUBLE copies for `filter`.
     as_numbers: Vec<usize>,
     extended: SchemaRef,
 }
 
 impl RowFilter {
-    /// `None` if the load takes all rows.
+    /// Returns `None` if the load has no `where`.
     pub(super) fn new(options: &Options, schema: &Schema) -> Result<Option<RowFilter>> {
         let Some(mut predicate) = options.chosen.clone() else { return Ok(None) };
         let (mut extended, mut as_numbers) = (schema.clone(), Vec::new());
@@ -32,7 +33,6 @@ impl RowFilter {
         Ok(Some(RowFilter { filter: predicate.compile_for_rows(&extended)?, as_numbers, extended: extended.arrow() }))
     }
 
-    /// The rows that meet the condition.
     pub(super) fn choose(&self, batch: &RecordBatch) -> Result<RecordBatch> {
         let mut columns = batch.columns().to_vec();
         for at in &self.as_numbers {

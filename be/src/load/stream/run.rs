@@ -1,7 +1,7 @@
-//! One stream load, from the opened transaction to the answer.
+//! Runs one stream load, from opening the transaction to the reply.
 //!
-//! Whatever fails, the transaction is aborted before the client is told, so its label is free again. A process that dies in
-//! the middle leaves a transaction that the leader aborts when its time is over, and staged rows that it then discards.
+//! On any failure the transaction is aborted before the reply, so the client can reuse its label. If the process dies
+//! during a load, the leader aborts the transaction when it times out and discards the staged rows.
 
 use super::intake::Intake;
 use super::options::Options;
@@ -14,33 +14,33 @@ use coffer_proto::v1;
 use coffer_stdx::{Error, Result};
 use std::time::{Duration, Instant};
 
-/// What a client asked for.
+/// A stream load request.
 #[derive(Debug)]
 pub struct Request {
-    /// Database in the path.
+    /// The database named in the URL path.
     pub database: String,
-    /// Table in the path.
+    /// The table named in the URL path.
     pub table: String,
     /// User and password, for the frontend to check.
     pub credentials: Credentials,
     /// The client's address.
     pub client: String,
-    /// Headers.
+    /// The options from the headers.
     pub options: Options,
-    /// `http://host:port` under which the client reached us.
+    /// The `http://host:port` at which the client reached this backend.
     pub base_url: String,
 }
 
-/// A user and a password that does not print.
+/// A user name and a password that is redacted when printed.
 #[derive(Debug, Clone)]
 pub struct Credentials {
-    /// User.
+    /// The user name.
     pub user: String,
-    /// Password.
+    /// The user's password.
     pub password: coffer_stdx::secret::Secret,
 }
 
-/// Load the body and say how it went.
+/// Load the body and return the reply.
 pub async fn run(deps: &StreamDeps, request: Request, intake: &mut Intake) -> Reply {
     let began = Instant::now();
     let label = request.options.label.clone().unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
@@ -104,7 +104,7 @@ async fn attempt(deps: &StreamDeps, request: &Request, label: &str, intake: &mut
     let transaction = plan.transaction_id;
     reply.txn_id = transaction as i64;
     let _coordinated = deps.load.cluster.coordinated_loads().enter(transaction);
-    // Not before the login: strangers take no places from those who load.
+    // Acquire the permit only after authentication, so that unauthenticated clients cannot use up permits.
     let _place = match deps.load.place() {
         Ok(place) => place,
         Err(error) => {
@@ -161,7 +161,7 @@ async fn commit(deps: &StreamDeps, (transaction_id, two_phase): (u64, bool), wri
     }
 }
 
-/// Everything up to the commit: rows durable on their replicas.
+/// Run the load up to the commit, when the rows are durable on their replicas.
 async fn load(
     deps: &StreamDeps,
     request: &Request,

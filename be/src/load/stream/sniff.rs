@@ -9,7 +9,7 @@ const CONVERT: &str = "convert it to UTF-8, for example with iconv";
 const DECOMPRESS: &str = "decompress it first; compress_type supports gz, lz4 and zstd";
 const EXTRACT: &str = "extract or export the data as CSV, JSON or Parquet";
 
-/// Offset, magic bytes, the kind of file, and what to do. The first match counts.
+/// Offset, magic bytes, file type and advice. The first match wins.
 const SIGNATURES: &[(usize, &[u8], &str, &str)] = &[
     (0, b"\xff\xfe\0\0", "UTF-32 text", CONVERT),
     (0, b"\0\0\xfe\xff", "UTF-32 text", CONVERT),
@@ -43,20 +43,20 @@ impl Sample {
         Sample(Some(Vec::new()))
     }
 
-    /// Add the next chunk; whether enough has been seen.
+    /// Add the next chunk; returns whether the sample is complete.
     pub(super) fn fill(&mut self, chunk: &[u8]) -> bool {
         let Some(sample) = &mut self.0 else { return true };
         sample.extend(chunk.iter().take(SAMPLE_BYTES - sample.len()));
         sample.len() == SAMPLE_BYTES
     }
 
-    /// The sample, the first time.
+    /// Take the sample; later calls return `None`.
     pub(super) fn take(&mut self) -> Option<Vec<u8>> {
         self.0.take()
     }
 }
 
-/// What kind of file starts with `sample`, and what to do with it, if its magic bytes tell.
+/// The file type and advice for `sample`, if its magic bytes are recognized.
 pub(super) fn identify(sample: &[u8]) -> Option<(&'static str, &'static str)> {
     // Text may start with these three letters too.
     if sample.starts_with(b"ORC") && sample.contains(&0) && sample.utf8_chunks().nth(1).is_some() {
@@ -93,7 +93,8 @@ pub(super) fn check(sample: &[u8], format: &str, separators: &[u8]) -> Result<()
     Ok(())
 }
 
-/// Whether most characters, or most separators, are one byte padded to 16 bits. UTF-8 with NUL-padded values is neither.
+/// Whether most characters, or most separators, are one byte padded to 16 bits. UTF-8 with NUL-padded values matches
+/// neither test.
 fn is_utf16(sample: &[u8], units: &[u16], separators: &[u8]) -> bool {
     let padded: Vec<u8> = units.iter().filter_map(|unit| u8::try_from(*unit).ok()).collect();
     let count = |bytes: &[u8]| bytes.iter().filter(|byte| separators.contains(byte)).count();

@@ -1,4 +1,4 @@
-//! Records of a text file into batches of whole rows. Records that do not fit are left out and counted.
+//! Converts the records of a text file to batches of complete rows. Invalid records are rejected and counted.
 
 use super::csv::{Reader, Record};
 use super::expression::{Clock, Expression, Problem};
@@ -28,14 +28,14 @@ pub(super) fn delete_markers(schema: &Schema) -> impl Iterator<Item = &'static s
 pub enum Source {
     /// A field of the file, by position.
     Field(usize),
-    /// The column's DEFAULT, or what the load gives all rows; `None` is NULL.
+    /// The column's DEFAULT, or a constant from the load's options; `None` is NULL.
     Default(Option<String>),
     /// Computed from fields of the file.
     Computed(Expression),
 }
 
-/// The source of each table column when the file has these columns. Names that the table does not have are skipped;
-/// `assigned` columns take something else.
+/// The source of each table column, given the file's columns. File columns that the table lacks are skipped;
+/// assignments in `options` take precedence.
 pub fn sources(schema: &Schema, file_columns: &[String], options: &Options) -> Result<Vec<Source>> {
     let (assigned, clock) = (&options.assigned, options.clock()?);
     let known = |name: &&String| schema.index_of(name).is_some();
@@ -73,23 +73,21 @@ pub fn sources(schema: &Schema, file_columns: &[String], options: &Options) -> R
     schema.columns.iter().map(source).collect()
 }
 
-/// How a record becomes a row.
+/// The rules that convert a record to a row.
 #[derive(Debug)]
 pub(super) struct Rules {
-    /// For each table column.
     pub(super) sources: Vec<Source>,
     /// The fields that may mark the record as a delete.
     pub(super) markers: Vec<usize>,
-    /// Fields of a record.
+    /// The expected number of fields per record.
     width: usize,
-    /// A value that does not fit becomes NULL where that is allowed.
+    /// Whether an invalid value of a nullable column becomes NULL.
     lenient: bool,
     /// Columns for which an empty field is NULL: nullable ones other than text and binary.
     blank_is_null: Vec<bool>,
 }
 
 impl Rules {
-    /// For records whose fields have these names.
     pub(super) fn new(schema: &Schema, options: &Options, names: &[String]) -> Result<Rules> {
         let blank = |column: &coffer_table::Column| {
             let takes_blanks = column.kind.is_text() || matches!(column.kind, ColumnType::Binary { .. });
@@ -129,7 +127,7 @@ pub struct TextParser {
 }
 
 impl TextParser {
-    /// For a file as the options say.
+    /// Create a parser for one file with these options.
     pub fn new(schema: Arc<Schema>, options: &Options) -> Result<TextParser> {
         let file_columns = options
             .columns
@@ -149,13 +147,13 @@ impl TextParser {
         })
     }
 
-    /// More of the file; full batches go to `emit`.
+    /// Parse the next chunk of the file; full batches go to `emit`.
     pub fn feed(&mut self, chunk: &[u8], emit: impl FnMut(RecordBatch) -> Result<()>) -> Result<()> {
         self.reader.feed(chunk);
         if self.sample.fill(chunk) { self.drain(emit) } else { Ok(()) }
     }
 
-    /// The end of the file; the last batch goes to `emit`. Returns all rows and those left out.
+    /// End the file and pass the last batch to `emit`. Returns the total row count and the rejected rows.
     pub fn finish(mut self, mut emit: impl FnMut(RecordBatch) -> Result<()>) -> Result<(u64, Rejects)> {
         self.reader.finish();
         self.drain(&mut emit)?;
@@ -198,7 +196,7 @@ impl TextParser {
                 }
             }
             looked += 1;
-            // Counting bytes costs more than counting rows.
+            // Counting bytes is slower than counting rows, so do it only every 64 records.
             if self.builder.rows() >= PARSE_ROWS || (looked % 64 == 0 && self.builder.bytes() >= PARSE_BYTES) {
                 emit(self.builder.finish()?)?;
             }
@@ -207,7 +205,7 @@ impl TextParser {
     }
 }
 
-/// What the shape of a rejected line says about the options.
+/// A hint about a wrong option, guessed from the structure of a rejected line.
 fn hint(refusal: &Refusal, record: &Record<'_>, shape: &Shape, names: &[String]) -> Option<String> {
     let header: Vec<&str> = record.header.iter().map(|name| name.trim_matches('"')).collect();
     let position = |name: &String| header.iter().position(|field| field.eq_ignore_ascii_case(name));
@@ -231,7 +229,6 @@ fn hint(refusal: &Refusal, record: &Record<'_>, shape: &Shape, names: &[String])
     }
 }
 
-/// Why a record is left out.
 pub(super) enum Refusal {
     Delete,
     StrayQuote,
@@ -243,12 +240,11 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    /// Whether the value was NULL already.
     fn is_of_null(&self) -> bool {
         matches!(self, Refusal::Field { misfit: Misfit::Null, .. } | Refusal::Made { misfit: Misfit::Null, .. })
     }
 
-    /// How to load a value that was refused.
+    /// A hint on how to load the rejected value.
     pub(super) fn hint<'f>(&self, schema: &Schema, field: impl Fn(usize) -> Option<&'f [u8]>) -> Option<String> {
         match self {
             Refusal::Field { column, source, misfit: Misfit::Value | Misfit::Encoding } => {
@@ -258,7 +254,7 @@ impl Refusal {
         }
     }
 
-    /// One sentence for people; `field` gives the fields of the record.
+    /// A one-sentence message for the user; `field` returns the record's fields.
     pub(super) fn describe<'f>(&self, schema: &Schema, field: impl Fn(usize) -> Option<&'f [u8]>) -> String {
         match self {
             Refusal::Delete => {
@@ -298,7 +294,8 @@ fn row(builder: &mut BatchBuilder, record: &Record<'_>, rules: &Rules, undeclare
     push_row(builder, rules, 0..rules.sources.len(), |at| record.field(at))
 }
 
-/// Give the current row its values; the caller ends or abandons it. `columns` are the table columns that the builder has.
+/// Append the current row's values; the caller then finishes or abandons the row. `columns` are the table columns in
+/// the builder.
 pub(super) fn push_row<'f>(
     builder: &mut BatchBuilder,
     rules: &Rules,
@@ -330,7 +327,7 @@ pub(super) fn push_row<'f>(
             },
         };
         let Some(refusal) = refusal else { continue };
-        // In lenient mode the value becomes NULL, unless the column refuses that too.
+        // In lenient mode the value becomes NULL, unless the column is NOT NULL.
         if !rules.lenient || refusal.is_of_null() || builder.push(slot, None).is_err() {
             return Err(refusal);
         }
@@ -425,7 +422,7 @@ mod tests {
             let (_, rejects) = parser.finish(&mut emit).unwrap();
             (rows, rejects.text().trim().to_owned())
         };
-        // The text beside it is an empty text.
+        // An empty field of the text column stays an empty string.
         assert_eq!(load(true, &[]), (vec![(true, false)], String::new()));
         let (rows, reason) = load(false, &[]);
         assert!(rows.is_empty() && reason.contains("column 'id': the field is empty"), "{reason}");

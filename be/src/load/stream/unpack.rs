@@ -1,4 +1,4 @@
-//! Files that come compressed: chunks of the body in, plain bytes out, some at a time. Pure.
+//! Streaming decompression of load bodies. Pure.
 
 use super::options::Compression;
 use bytes::{Buf, Bytes};
@@ -7,15 +7,15 @@ use flate2::read::MultiGzDecoder;
 use lz4_flex::frame::{Error as Lz4Error, FrameDecoder};
 use std::io::{self, Read};
 
-/// Plain bytes that are handed on at a time.
+/// Maximum size of one decompressed slice.
 const SLICE_BYTES: usize = 64 << 10;
-/// Memory that a zstd body may ask for, as a power of two: what level 20 makes.
+/// Log2 of the largest zstd window that a body may request; this is the window of level 20.
 const ZSTD_WINDOW_LOG: u32 = 25;
-/// Bytes of an LZ4 frame between its magic number and the shortest end of its header.
+/// Size of the shortest LZ4 frame header, excluding the magic number.
 const LZ4_HEADER_REST: usize = 3;
 
-/// Hand the file that a body stands for to `take`, part by part. `next` gives the chunks of the body. Invalid when it is cut
-/// short or compressed otherwise.
+/// Decompress the chunks from `next` and pass the output to `take` in slices. Fails with `Invalid` if the body is
+/// truncated or has a different compression format.
 pub fn unpack(
     compression: Compression,
     mut next: impl FnMut() -> Option<Bytes>,
@@ -56,11 +56,11 @@ pub fn unpack(
     }
 }
 
-/// The body as something that is read.
+/// Adapts the body's chunks to `Read`.
 struct Body<F> {
     next: F,
     chunk: Bytes,
-    /// Zeros that follow the end, see [`Lz4`].
+    /// Number of zero bytes to supply after the end of the body; see [`Lz4`].
     end_mark: usize,
 }
 
@@ -85,7 +85,8 @@ impl<F: FnMut() -> Option<Bytes>> Read for Body<F> {
         }
         let zeros = buffer.len().min(self.end_mark);
         if zeros == 0 && buffer.len() == LZ4_HEADER_REST {
-            // Only what follows the magic number of an LZ4 frame is read so, and the library would take this end for the last.
+            // Only the read after an LZ4 magic number has this size. The library would mistake EOF here for a clean end
+            // of input.
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         buffer[..zeros].fill(0);
@@ -94,9 +95,8 @@ impl<F: FnMut() -> Option<Bytes>> Read for Body<F> {
     }
 }
 
-/// LZ4 frames. The library takes an end between two blocks for the end of the file. So that a body which is cut there is not
-/// taken for a shorter one, it is asked where it is: after the end it is given zeros, which are the end of a frame to
-/// who is within one, and no beginning of a frame to who is not.
+/// An LZ4 frame decoder that detects truncation. The library treats EOF between two blocks as a clean end, so after the
+/// body it is fed zeros: inside a frame they parse as an end mark, and between frames as a wrong magic number.
 struct Lz4<F: FnMut() -> Option<Bytes>> {
     frames: FrameDecoder<Body<F>>,
 }
@@ -149,7 +149,7 @@ mod tests {
         }
     }
 
-    /// What comes out, and the longest piece.
+    /// Decompress `body`. Returns the output and the length of its longest slice.
     fn plain(compression: Compression, body: &[u8], chunk: usize) -> Result<(Vec<u8>, usize)> {
         let (mut plain, mut longest) = (Vec::new(), 0);
         let mut chunks = body.chunks(chunk).map(Bytes::copy_from_slice);
@@ -170,7 +170,7 @@ mod tests {
         let text: Vec<u8> = (0..50_000_u32).flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
         let wanted = [text.as_slice(), b"more"].concat();
         for compression in PACKED {
-            // Two files in one, as `cat a.gz b.gz` makes them.
+            // Concatenated files, as `cat a.gz b.gz` produces.
             let body = [&text[..], b"", b"more"].map(|part| pack(compression, part)).concat();
             for chunk in [1, 7, 4_096, body.len()] {
                 assert!(plain(compression, &body, chunk).unwrap().0 == wanted, "{compression:?} {chunk}");
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn bodies_that_are_cut_short_or_packed_otherwise_are_refused() {
-        // More than one block of LZ4.
+        // Enough data for more than one LZ4 block.
         let mut random = 7_u64;
         let text: Vec<u8> = std::iter::repeat_with(|| {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -211,7 +211,7 @@ mod tests {
             assert!(error.message().contains("but the body is not"), "{error}");
             assert!(plain(compression, &[short.as_slice(), b"rest of it"].concat(), 5).is_err());
         }
-        // Between two blocks of LZ4: a header of 7 bytes, a length, and 64 KiB that no packing makes smaller.
+        // Truncate around the first LZ4 block boundary: 7 header bytes, a 4-byte length, 64 KiB of random data.
         let (body, between) = (pack(Compression::Lz4, &text), 7 + 4 + (64 << 10));
         for end in between - 8..between + 8 {
             assert!(plain(Compression::Lz4, &body[..end], body.len()).is_err(), "{end}");

@@ -1,12 +1,12 @@
-//! What headers say in a small language: names, values and signs, for `where` and `columns`. Pure.
+//! The tokenizer for the `where` and `columns` headers: names, literals and operators. Pure.
 
 use coffer_stdx::{Error, Result};
 use coffer_table::{Comparison, Condition, Predicate};
 
-/// Words that are no names.
+/// Keywords that cannot be unquoted names.
 const RESERVED: [&str; 10] = ["and", "or", "not", "in", "is", "null", "between", "like", "true", "false"];
 
-/// The rest of a header.
+/// A tokenizer over the unread part of a header value.
 #[derive(Debug)]
 pub struct Words<'a> {
     header: &'static str,
@@ -17,24 +17,24 @@ pub struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// The value of a header.
+    /// Start tokenizing `text`, the value of `header`.
     pub fn new(header: &'static str, text: &'a str) -> Words<'a> {
         Words { header, text, rest: text.trim(), read_number: false }
     }
 
-    /// Whether nothing is left.
+    /// Whether all input has been consumed.
     pub fn at_end(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// Take a sign if it is next.
+    /// Consume the operator or punctuation `sign` if it is next.
     pub fn eat_sign(&mut self, sign: &str) -> bool {
         let after = self.rest.strip_prefix(sign);
         self.rest = after.map_or(self.rest, str::trim_start);
         after.is_some()
     }
 
-    /// Take a word if it is next, in any case.
+    /// Consume `word` if it is next, ignoring case.
     pub fn eat_word(&mut self, word: &str) -> bool {
         let (bare, after) = self.bare();
         let found = bare.eq_ignore_ascii_case(word);
@@ -44,7 +44,7 @@ impl<'a> Words<'a> {
         found
     }
 
-    /// A name, perhaps in backticks.
+    /// Read a name, optionally in backticks.
     pub fn name(&mut self) -> Result<String> {
         if let Some((name, after)) = self.rest.strip_prefix('`').and_then(|rest| rest.split_once('`')) {
             let name = name.trim();
@@ -62,7 +62,7 @@ impl<'a> Words<'a> {
         Ok(bare.to_owned())
     }
 
-    /// A quoted text, a number, TRUE or FALSE, in the form of a load file.
+    /// Read a quoted string, a number, TRUE or FALSE, and return it as load file text.
     pub fn value(&mut self) -> Result<String> {
         match self.maybe_value()? {
             Some(value) => Ok(value),
@@ -70,7 +70,7 @@ impl<'a> Words<'a> {
         }
     }
 
-    /// As [`Words::value`]; `None` when something else is next.
+    /// Like [`Words::value`], but returns `None` if the next token is not a literal.
     pub fn maybe_value(&mut self) -> Result<Option<String>> {
         self.read_number = false;
         if let Some(quote) = self.rest.chars().next().filter(|first| matches!(first, '\'' | '"')) {
@@ -86,7 +86,7 @@ impl<'a> Words<'a> {
         Ok(found.map(str::to_owned))
     }
 
-    /// Take a word of an expression if it is next, in any case; there, signs end words.
+    /// Consume the expression keyword `word` if it is next, ignoring case. In expressions, any operator ends a word.
     pub fn eat_keyword(&mut self, word: &str) -> bool {
         let (plain, after) = self.plain();
         let found = plain.eq_ignore_ascii_case(word);
@@ -109,13 +109,13 @@ impl<'a> Words<'a> {
         Ok((plain.to_owned(), false))
     }
 
-    /// A quoted text, if one is next.
+    /// Read a quoted string, if one is next.
     pub fn maybe_quoted(&mut self) -> Result<Option<String>> {
         let quote = self.rest.chars().next().filter(|first| matches!(first, '\'' | '"'));
         quote.map(|quote| self.quoted(quote)).transpose()
     }
 
-    /// The digits of a number without a sign, if one is next.
+    /// Read an unsigned number as text, if one is next.
     pub fn maybe_number(&mut self) -> Option<&'a str> {
         let bytes = self.rest.as_bytes();
         let digits = |from: usize| bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -136,7 +136,7 @@ impl<'a> Words<'a> {
         Some(number)
     }
 
-    /// All up to the next comma that is neither quoted nor in parentheses, or to the end.
+    /// Consume the text up to the next comma outside quotes and parentheses, or to the end.
     pub fn up_to_comma(&mut self) -> &'a str {
         let (mut quote, mut open, mut literal) = (None, 0_usize, false);
         let ends = |(_, next): &(usize, char)| {
@@ -162,20 +162,20 @@ impl<'a> Words<'a> {
         part.trim_end()
     }
 
-    /// What cannot be understood here.
+    /// A syntax error at the current position; `wanted` describes what was expected.
     pub fn unexpected(&self, wanted: &str) -> Error {
         let place = if self.at_end() { "at its end".to_owned() } else { format!("at '{}'", self.rest) };
         Error::not_supported(format!("header '{}: {}': {wanted} expected {place}", self.header, self.text))
     }
 
-    /// The characters up to a space or sign, and what follows them.
+    /// Split off the characters up to the next whitespace or operator. Returns them and the rest.
     fn bare(&self) -> (&'a str, &'a str) {
         let ends = |c: char| c.is_whitespace() || ",=()<>!'\"`*/%;".contains(c);
         let (bare, after) = self.rest.split_at(self.rest.find(ends).unwrap_or(self.rest.len()));
         (bare, after.trim_start())
     }
 
-    /// The letters, digits and underscores up to something else, and what follows them; digits do not begin a word.
+    /// Split off an identifier: letters, digits and underscores, not starting with a digit. Returns it and the rest.
     fn plain(&self) -> (&'a str, &'a str) {
         let part = |c: char| c.is_alphanumeric() || c == '_' || c == '$' || !(c.is_ascii() || c.is_whitespace());
         let begins = self.rest.starts_with(|c: char| part(c) && !c.is_ascii_digit());
@@ -216,7 +216,7 @@ pub fn conditions(text: &str) -> Result<Predicate> {
     where_clause(text).map(|(predicate, _)| predicate)
 }
 
-/// [`conditions`], and the positions of those that order a column against an unquoted number.
+/// Like [`conditions`], but also returns the indices of range comparisons with an unquoted number.
 pub(super) fn where_clause(text: &str) -> Result<(Predicate, Vec<usize>)> {
     use Comparison::{Greater, GreaterOrEqual, Less, LessOrEqual};
     let mut words = Words::new("where", text);
@@ -247,7 +247,7 @@ pub(super) fn where_clause(text: &str) -> Result<(Predicate, Vec<usize>)> {
 }
 
 fn comparison(words: &mut Words<'_>) -> Result<(Comparison, Vec<String>)> {
-    // Longer signs first.
+    // Try longer operators first.
     let signs = [
         ("<>", Comparison::NotEqual),
         ("!=", Comparison::NotEqual),

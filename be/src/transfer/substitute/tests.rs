@@ -1,5 +1,5 @@
-//! A model of loads, DELETEs, merges, backups and restores. A file's "hash" is the list of its rows, which come from so small a
-//! set that diverged histories often have equal files.
+//! A model test of loads, DELETEs, merges, backups and restores. A file's "hash" is the list of its rows. Rows come
+//! from a small set, so diverged histories often have equal files.
 
 use super::*;
 use crate::tablet::testing::schema;
@@ -45,7 +45,7 @@ fn merge(meta: &mut TabletMeta, first: usize, last: usize) {
     meta.deletes.retain(|delete| delete.version > oldest);
 }
 
-/// What a restore wants of a backup of `meta`.
+/// The meta that a restore of a backup of `meta` would request.
 fn snapshot(meta: &TabletMeta) -> TabletMeta {
     let mut wanted = meta.clone();
     wanted.rowsets.iter_mut().for_each(|rowset| rowset.emptied = false);

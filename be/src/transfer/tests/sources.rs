@@ -34,7 +34,7 @@ impl Backend {
         serve(Routes::new(ReplicasServer::new(ReplicasService::new(self.ctx.store.clone())))).await
     }
 
-    /// Another backend that reaches the same repository.
+    /// Another backend with access to the same repository.
     async fn neighbour(&self) -> Backend {
         let mut other = Backend::new().await;
         other.ctx.config = self.ctx.config.clone();
@@ -69,7 +69,7 @@ impl Backend {
     }
 }
 
-/// Restores as `id + to`, with `id + from` as the donor.
+/// Change `work` to restore each tablet as `id + to`, with `id + from` as its donor.
 fn reusing(mut work: v1::DownloadTablets, from: u64, to: u64) -> v1::DownloadTablets {
     for tablet in &mut work.tablets {
         tablet.donor_tablet_ids = vec![9_999, tablet.source_tablet_id + from];

@@ -1,4 +1,4 @@
-//! TPC-H in few big tablets: BACKUP and RESTORE beside what other tools need for the same files.
+//! Benchmarks BACKUP and RESTORE of TPC-H in a few large tablets, against other tools copying the same files.
 
 use super::stage::{DATABASE, Stage};
 use super::tree::Tree;
@@ -10,22 +10,21 @@ use coffer_ctl::tour::tables::Table;
 use coffer_stdx::{Result, fsx};
 use std::time::Duration;
 
-/// Bytes of tablet files at scale factor 1, about.
+/// Approximate size of the tablet files at scale factor 1.
 const BYTES_AT_ONE: f64 = 190_000_000.0;
-/// Text of one load, bytes.
+/// Size of one load's input text.
 const LOAD_BYTES: u64 = 512 << 20;
 
-/// One contender.
+/// Upload and download times of one tool.
 #[derive(Debug, Default)]
 struct Times {
     up: Vec<Duration>,
     down: Vec<Duration>,
 }
 
-/// One way of the two.
+/// Selects the upload or the download times.
 type Of = fn(&Times) -> &Vec<Duration>;
 
-/// Load, measure, report.
 pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     let tree = load(stage).await?;
     let mut ours = Times::default();
@@ -42,7 +41,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
             let folder = format!("{}-{round}", peer.name);
             times.down.push(stage.peer_down(peer, &tree, &folder, stage.args.streams).await?);
         }
-        // The restore has checked every file's hash. All columns would take an unoptimised frontend minutes.
+        // Compare one column only: the restore verified every file hash, and all would take minutes in a debug build.
         stage.compare(Table::LineItem.name(), "big_back", &["l_orderkey"]).await?;
         stage.drop_table("big_back").await?;
         stage.drop_snapshot(&label).await?;

@@ -15,7 +15,7 @@ const ENDPOINT: &str = "s3.endpoint";
 const CHUNK_BYTES: usize = 256 << 10;
 /// Chunks in flight per connection and direction.
 const QUEUE: usize = 64;
-/// A connection may catch up on this much time, which covers the resolution of timers.
+/// Burst allowance of the rate limiter, which compensates for timer resolution.
 const BURST: Duration = Duration::from_millis(5);
 
 /// The simulated network.
@@ -34,7 +34,7 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy to the endpoint in `properties` and points them at it. `None` if the link changes nothing.
+    /// Starts a proxy and redirects the endpoint in `properties` to it. `None` if `link` has no latency or rate limit.
     pub(super) async fn insert(link: Link, properties: &mut [(String, String)]) -> Result<Option<Proxy>> {
         if link.latency.is_zero() && link.bytes_per_second == 0 {
             return Ok(None);
@@ -50,7 +50,7 @@ impl Proxy {
         task.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                // Both ends see a failed connection for themselves.
+                // Reap finished connections. Errors are ignored, because both ends see them directly.
                 while connections.try_join_next().is_some() {}
                 connections.spawn(forward(client, server.clone(), link));
             }
@@ -67,7 +67,7 @@ async fn forward(mut client: TcpStream, server: String, link: Link) -> io::Resul
     tokio::try_join!(carry(from_client, to_server, link), carry(from_server, to_client, link)).map(drop)
 }
 
-/// One direction of a connection.
+/// Forwards one direction of a connection.
 async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, link: Link) -> io::Result<()> {
     let (send, mut in_flight) = mpsc::channel::<(Instant, Bytes)>(QUEUE);
     let read = async move {

@@ -1,4 +1,4 @@
-//! What was measured, as tables: times, the ratios that count, peaks of memory.
+//! The benchmark report: tables of times, target ratios and peak memory.
 
 use crate::common::{Wanted, mebibytes, median, memory_limit, seconds};
 use coffer_ctl::screen;
@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Everything that is printed at the end.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// Who took so long was stopped.
+    /// The time limit at which other tools are stopped.
     stopped_at: Duration,
     times: Vec<Vec<String>>,
     ratios: Vec<Vec<String>>,
@@ -15,12 +15,11 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Empty; tools that took `stopped_at` were stopped then.
     pub(super) fn new(stopped_at: Duration) -> Report {
         Report { stopped_at, ..Report::default() }
     }
 
-    /// How long something took, once per round, and how many bytes and files it was about.
+    /// Records an operation's time in each round, with its bytes and files.
     pub(super) fn time(&mut self, what: &str, times: &[Duration], (bytes, files): (u64, u64)) {
         let rate = bytes as f64 / 1e6 / median(times).as_secs_f64().max(1e-9);
         let rate = format!("{}{rate:.1} MB/s", if self.is_stopped(times) { "< " } else { "" });
@@ -32,7 +31,7 @@ impl Report {
         !self.stopped_at.is_zero() && median(times) >= self.stopped_at
     }
 
-    /// The median of one over the median of another.
+    /// Records the ratio of two median times against its target.
     pub(super) fn ratio(&mut self, what: &str, (one, other): (&[Duration], &[Duration]), wanted: Wanted) {
         let ratio = median(one).as_secs_f64() / median(other).as_secs_f64().max(1e-9);
         let verdict = if wanted.holds(ratio) { "ok" } else { "MISSED" };
@@ -40,7 +39,7 @@ impl Report {
         self.ratios.push(vec![what.to_owned(), format!("{more}{ratio:.2}"), wanted.shown(), verdict.to_owned()]);
     }
 
-    /// The most memory a process had during a job of so many blobs.
+    /// Records a process's peak memory during a job with `blobs` blobs.
     pub(super) fn memory(&mut self, process: &str, during: &str, peak: u64, blobs: u64) {
         let limit = memory_limit(blobs);
         let verdict = if peak <= limit { "ok" } else { "MISSED" };
@@ -48,7 +47,6 @@ impl Report {
         self.memory.push(cells.map(str::to_owned).to_vec());
     }
 
-    /// All of it.
     pub(super) fn print(&self) {
         screen::line(&format!("\n{}", screen::table(&["what", "size", "seconds", "median rate"], &self.times)));
         screen::line(&format!("\n{}", screen::table(&["ratio of times", "is", "wanted", ""], &self.ratios)));

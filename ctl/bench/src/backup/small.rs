@@ -1,5 +1,5 @@
-//! Many tablets of three small files each: BACKUP beside that of the same bytes in ten tablets and beside rclone with the
-//! same files; RESTORE beside rclone's copy back. Then hard links of many files beside `cp -al`.
+//! Benchmarks many tablets of three small files each. BACKUP is compared with the same bytes in ten tablets and with
+//! rclone on the same files, and RESTORE with rclone's copy back. Hard-linking many files is compared with `cp -al`.
 
 use super::stage::{DATABASE, Stage};
 use super::tree::Tree;
@@ -11,15 +11,14 @@ use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result, fsx};
 use std::time::{Duration, Instant};
 
-/// Files of each tablet.
+/// Loads per table, each of which adds one file per tablet.
 const LOADS: u64 = 3;
-/// Tablets of the table beside it.
 const FEW: u32 = 10;
-/// What rclone is called with.
+/// Number of parallel rclone transfers.
 const TRANSFERS: usize = 32;
 const COLUMNS: [&str; 3] = ["k", "id", "payload"];
 
-/// The table with many tablets.
+/// Partition and bucket counts of the table with many tablets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Shape {
     partitions: u32,
@@ -27,7 +26,7 @@ struct Shape {
 }
 
 impl Shape {
-    /// At least so many tablets.
+    /// A shape with at least `tablets` tablets.
     fn of(tablets: u32) -> Shape {
         let buckets = if tablets >= 1_000 { 100 } else { tablets.clamp(1, 10) };
         Shape { partitions: tablets.div_ceil(buckets).max(1), buckets }
@@ -51,7 +50,7 @@ struct Times {
     peer_back: Vec<Duration>,
 }
 
-/// Both measurements.
+/// Runs the transfer benchmark and the hard link benchmark.
 pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     let shape = Shape::of(stage.args.tablets);
     let payload = rows::payload(stage.args.file.0);
@@ -91,7 +90,7 @@ async fn link(stage: &mut Stage<'_>, table: &str) -> Result<Tree> {
     Tree::link(&mut stage.session, &format!("{DATABASE}.{table}"), &data, &dir).await
 }
 
-/// The same bytes in few tablets: the last load has as many rows as are missing.
+/// Loads the same number of bytes into a few tablets. The last load is sized to make up the difference.
 async fn fill_few(stage: &mut Stage<'_>, many: &Tree, payload: usize) -> Result<Tree> {
     stage.session.query(&rows::create(&format!("{DATABASE}.few"), 1, FEW)).await?;
     let shape = Shape::of(stage.args.tablets);
@@ -145,7 +144,7 @@ fn report(stage: &mut Stage<'_>, times: &Times, (tree, few): (&Tree, &Tree), sha
     );
 }
 
-/// Snapshots of the table after as many loads as make the wanted number of files.
+/// Times snapshots of the table, after loading until it has the requested number of files.
 async fn links(stage: &mut Stage<'_>, shape: Shape) -> Result<()> {
     if stage.args.links == 0 {
         return stage.drop_table("many").await;
@@ -178,7 +177,7 @@ async fn links(stage: &mut Stage<'_>, shape: Shape) -> Result<()> {
     stage.drop_table("many").await
 }
 
-/// Wait until backends have let go of the cancelled job.
+/// Waits until the backends have removed the cancelled job's snapshots.
 async fn gone(stage: &Stage<'_>) -> Result<()> {
     let folders: Vec<_> = stage.data().iter().filter_map(|data| Some(data.parent()?.join("snapshot"))).collect();
     let deadline = Instant::now() + Duration::from_secs(stage.args.limit);

@@ -1,4 +1,4 @@
-//! Where everything is measured: the cluster, the storage, the other tools. Jobs and calls are timed here.
+//! The benchmark environment: cluster, storage and other tools. It times jobs and tool runs.
 
 use super::report::Report;
 use super::tree::Tree;
@@ -19,19 +19,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The database.
 pub(super) const DATABASE: &str = "bench";
-/// The repository.
 const REPOSITORY: &str = "bench_repo";
 
-/// Everything a part of the measurement needs.
+/// State shared by all parts of the benchmark.
 pub(super) struct Stage<'a> {
     pub(super) args: &'a BackupBenchArgs,
     pub(super) home: &'a Home,
     pub(super) state: &'a State,
     pub(super) session: Session,
     pub(super) loader: Loader,
-    /// The location, for cleaning up after other tools.
+    /// The store at the location, for cleaning up after other tools.
     pub(super) root: Arc<dyn Store>,
     /// The folder of this run below the location.
     pub(super) run: String,
@@ -45,12 +43,12 @@ impl Stage<'_> {
         self.state.of_role(Role::Backend).map(|node| self.home.data(&node.name).join("data")).collect()
     }
 
-    /// A directory for files of this run; it goes with the cluster.
+    /// A directory for this run's files, which is removed with the cluster.
     pub(super) fn dir(&self, name: &str) -> PathBuf {
         self.home.repos().join("files").join(name)
     }
 
-    /// Database and repository.
+    /// Creates the database and the repository.
     pub(super) async fn prepare(&mut self, properties: &[(String, String)]) -> Result<()> {
         let args = self.args;
         let location = format!("{}/{}/repository", args.storage.location.trim_end_matches('/'), self.run);
@@ -66,21 +64,21 @@ impl Stage<'_> {
         self.session.query(&create).await.map(|_| ())
     }
 
-    /// Back a table up under this label; from the statement to the end of the job.
+    /// Backs up a table under `label`. Returns the time from the statement to the end of the job.
     pub(super) async fn backup(&mut self, label: &str, table: &str, tree: &Tree) -> Result<Duration> {
         let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
         let show = client::show_backup(DATABASE, label);
         self.transfer(&format!("BACKUP {label}"), &statement, &show, tree).await
     }
 
-    /// The time until every file is linked; the job is cancelled then.
+    /// Times a backup until every file is hard-linked, then cancels it.
     pub(super) async fn snapshot(&mut self, label: &str, table: &str) -> Result<Duration> {
         let statement = format!("BACKUP SNAPSHOT {DATABASE}.{label} TO {REPOSITORY} ON ({table})");
         let show = client::show_backup(DATABASE, label);
         let linked = ["UPLOAD_SNAPSHOT", "UPLOADING", "SAVE_META", "UPLOAD_INFO", "FINISHED"];
         settle().await?;
         let took = self.job(&statement, &show, &linked).await?;
-        // It may have ended by itself.
+        // The job may already have finished.
         let _ = self.session.query(&format!("CANCEL BACKUP FROM {DATABASE}")).await;
         Ok(took)
     }
@@ -99,7 +97,7 @@ impl Stage<'_> {
         self.transfer(&format!("RESTORE {label}"), &statement, &show, tree).await
     }
 
-    /// Whether two tables hold the same in these columns.
+    /// Fails unless two tables have the same row count and the same checksums in these columns.
     pub(super) async fn compare(&mut self, table: &str, other: &str, columns: &[&str]) -> Result<()> {
         let sums: Vec<String> = columns.iter().map(|name| format!("checksum({name})")).collect();
         let select = |table: &str| format!("SELECT count(*), {} FROM {DATABASE}.{table}", sums.join(", "));
@@ -112,12 +110,11 @@ impl Stage<'_> {
         Err(Error::corrupt(format!("{other} is not {table}: {two:?} and {one:?}")))
     }
 
-    /// Drop a table; what follows does not meet its removal.
+    /// Drops a table with FORCE, so that its later removal does not disturb other measurements.
     pub(super) async fn drop_table(&mut self, table: &str) -> Result<()> {
         self.session.query(&format!("DROP TABLE {DATABASE}.{table} FORCE")).await.map(|_| ())
     }
 
-    /// Remove a backup from the repository.
     pub(super) async fn drop_snapshot(&mut self, label: &str) -> Result<()> {
         self.session.query(&format!("DROP SNAPSHOT {label} ON {REPOSITORY}")).await.map(|_| ())
     }
@@ -130,7 +127,7 @@ impl Stage<'_> {
         Ok(begun.elapsed())
     }
 
-    /// Run a job that moves `tree`, print its row and record the peaks of memory.
+    /// Runs a job that transfers `tree`, prints its row and records peak memory.
     async fn transfer(&mut self, what: &str, statement: &str, show: &str, tree: &Tree) -> Result<Duration> {
         settle().await?;
         forget_peaks(self.state)?;
@@ -149,17 +146,17 @@ impl Stage<'_> {
         screen::line(&format!("{what:<16} {:>7.2} s  {cpu}", took.as_secs_f64()));
     }
 
-    /// Carry a tree to the storage with another tool.
+    /// Uploads a tree with another tool.
     pub(super) async fn peer_up(&self, peer: &Peer, tree: &Tree, folder: &str, streams: usize) -> Result<Duration> {
         let folder = self.folder(folder);
-        // Not every tool makes the folders above its own.
+        // Create the parent folder, because not every tool does.
         self.root.put(&format!("{}/peers/begun", self.run), from_bytes("x"), PutOptions::default()).await?;
         peer.prepare(&folder).await?;
         self.timed(peer, Way::Up, tree, peer.call(Way::Up, &tree.dir, &folder, streams)).await
     }
 
-    /// Carry it back, look at it and remove it here and there. A tool that takes longer than the limit of peers is stopped,
-    /// and that limit is its time: it would have taken more.
+    /// Downloads a tree with another tool, checks it and removes both copies. A tool that exceeds the peer limit is
+    /// stopped, and the limit is recorded as a lower bound of its time.
     pub(super) async fn peer_down(&self, peer: &Peer, tree: &Tree, folder: &str, streams: usize) -> Result<Duration> {
         let folder = self.folder(folder);
         let target = self.dir("down");
@@ -199,12 +196,11 @@ impl Stage<'_> {
                 screen::complain(&format!("{}, {said}: stopped after {} s", peer.name, limit.as_secs()));
                 Ok(limit)
             }
-            // What is not there cannot be carried back.
+            // An incomplete upload is an error, because it cannot be downloaded afterwards.
             Err(_) => Err(Error::timeout(format!("{}: not within {} s (--peer-limit)", peer.name, limit.as_secs()))),
         }
     }
 
-    /// What other tools may take.
     pub(super) fn peer_limit(&self) -> Duration {
         Duration::from_secs(self.args.peer_limit)
     }

@@ -1,4 +1,4 @@
-//! The files of a table as other tools see them: a directory of hard links, without the metas of tablets.
+//! A table's files for other tools to copy: a directory of hard links, without the tablets' meta files.
 
 use coffer_ctl::sql::Session;
 use coffer_stdx::error::Context;
@@ -6,10 +6,10 @@ use coffer_stdx::{Result, fsx};
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-/// Name of a tablet's meta file: no rows, and no tool needs it.
+/// Name of a tablet's meta file, which holds no rows and is not copied.
 const META: &str = "meta";
 
-/// Files in `dir/<tablet>/`.
+/// A directory of files laid out as `dir/<tablet>/`, with their count and total size.
 #[derive(Debug)]
 pub(super) struct Tree {
     pub(super) dir: PathBuf,
@@ -42,7 +42,7 @@ impl Tree {
             if name != META {
                 fsx::link(&file, &to.join(name))?;
                 self.files += 1;
-                // Read, so that it is in the page cache for the first contender as for those after it.
+                // Warm the page cache, so that the first tool is not at a disadvantage.
                 let read =
                     std::fs::File::open(&file).and_then(|mut open| std::io::copy(&mut open, &mut std::io::sink()));
                 self.bytes += read.context(|| format!("read {}", file.display()))?;
@@ -51,7 +51,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Whether `dir` holds as many files and bytes, at any depth.
+    /// Whether `dir` recursively holds the same number of files and bytes as this tree.
     pub(super) fn is_in(&self, dir: &Path) -> Result<bool> {
         let (mut files, mut bytes) = (0, 0);
         let mut folders = vec![dir.to_owned()];

@@ -3,7 +3,6 @@
 use clap::{Args, value_parser};
 use std::path::PathBuf;
 
-/// `bench broker-load`.
 #[derive(Debug, Args)]
 pub(crate) struct BrokerLoadArgs {
     /// Directory for the cluster and the files; created and removed by this run.
@@ -15,13 +14,13 @@ pub(crate) struct BrokerLoadArgs {
     /// Tablets of the table that is loaded.
     #[arg(long, default_value_t = 8, value_parser = value_parser!(u32).range(1..=1_000))]
     pub(crate) buckets: u32,
-    /// Backends; the table has one replica.
+    /// Number of backends; the table has one replica.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..=5))]
     pub(crate) backends: u16,
-    /// Repetitions, each with another contender first; medians count.
+    /// Number of rounds, each starting with a different method; medians are reported.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
-    /// First of a run of consecutive ports; without it the standard ports.
+    /// First port of a consecutive range. Default: the standard ports.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
 }

@@ -4,7 +4,6 @@ use super::{Size, StorageArgs};
 use clap::{Args, ValueEnum, value_parser};
 use std::path::PathBuf;
 
-/// One workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
     /// Repository size and restore time of a table with three replicas that grows 1% between backups.
@@ -21,7 +20,6 @@ pub(crate) enum Scenario {
     Restore,
 }
 
-/// `bench incremental`.
 #[derive(Debug, Args)]
 pub(crate) struct IncrementalArgs {
     /// Directory for each scenario's cluster; created and removed by this run.
@@ -35,7 +33,7 @@ pub(crate) struct IncrementalArgs {
     /// Also back up one backend's data directory with this tool; for local and S3 locations.
     #[arg(long, value_delimiter = ',', value_parser = ["restic"])]
     pub(crate) peers: Vec<String>,
-    /// A directory to search for it before PATH. May be repeated.
+    /// A directory to search for the --peers tool before PATH. May be repeated.
     #[arg(long)]
     pub(crate) peers_dir: Vec<PathBuf>,
     /// growth: approximate initial size of one replica of the table.
@@ -68,13 +66,13 @@ pub(crate) struct IncrementalArgs {
     /// Tablets of the table in growth, one-percent, overwrite and restore.
     #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(1..=1_000))]
     pub(crate) buckets: u32,
-    /// Repetitions of each timed comparison; medians count.
+    /// Repetitions of each timed comparison; medians are reported.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
-    /// Seconds that one job or one call of restic may take.
+    /// Timeout in seconds for one job or one restic command.
     #[arg(long, default_value_t = 600, value_parser = value_parser!(u64).range(1..=86_400))]
     pub(crate) limit: u64,
-    /// First of a run of consecutive ports; without it the standard ports.
+    /// First port of a consecutive range. Default: the standard ports.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
 }

@@ -29,10 +29,10 @@ Examples:
 #[command(name = "cofferctl-bench", bin_name = "cofferctl bench", version, propagate_version = true)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, after_help = EXAMPLES)]
 pub(crate) struct BenchArgs {
-    /// Another measurement.
+    /// A benchmark to run instead of the default one.
     #[command(subcommand)]
     pub(crate) other: Option<BenchCommand>,
-    /// Directory for the cluster; made for this run and removed afterwards.
+    /// Directory for the cluster; created and removed by this run.
     #[arg(long, required = true)]
     pub(crate) dir: Option<PathBuf>,
     /// TPC-H scale factor.
@@ -44,27 +44,27 @@ pub(crate) struct BenchArgs {
     /// Number of backends.
     #[arg(long, default_value_t = 3)]
     pub(crate) backends: u16,
-    /// First of a run of consecutive ports; without it the standard ports.
+    /// First port of a consecutive range. Default: the standard ports.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
-    /// How often copy, backup and restore are repeated; medians count.
+    /// Repetitions of the copy, backup and restore; medians are reported.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
-    /// Streams that send to the sink at the same time.
+    /// Concurrent streams to the broker's null sink.
     #[arg(long, default_value_t = 2)]
     pub(crate) streams: usize,
     /// Number of frontends.
     #[arg(long, default_value_t = 1)]
     pub(crate) frontends: u16,
-    /// Only backups of an empty table, and backup and restore of one with three rows.
+    /// Measure only backups of an empty table, and backup and restore of a table with three rows.
     #[arg(long)]
     pub(crate) only_small: bool,
-    /// Tables for people, or one JSON object with every time in seconds; everything else goes to standard error then.
+    /// Output format: tables, or one JSON object with times in seconds. With JSON, all other output goes to standard
+    /// error.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(crate) output: Output,
 }
 
-/// `bench ...`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
     /// Catalog changes per second, compared with the fsync rate of this machine.
@@ -73,9 +73,9 @@ pub(crate) enum BenchCommand {
     Catalog(CatalogArgs),
     /// A backend with many tablets, and a tablet with many small loads: restarts, memory, merges, scans.
     Tablets(TabletsArgs),
-    /// Time from kill -9 of the leading frontend to the next change of the catalog.
+    /// Time from kill -9 of the leading frontend to the next committed catalog change.
     Failover(FailoverArgs),
-    /// Uploads and downloads to a storage, directly and through a broker, compared with other tools.
+    /// Storage uploads and downloads, directly and through a broker, compared with other tools.
     Store(StoreBenchArgs),
     /// Backups and restores of many small and of few big tablets, compared with other tools.
     Backup(BackupBenchArgs),
@@ -102,30 +102,29 @@ pub(crate) struct StorageArgs {
     pub(crate) properties: Vec<(String, String)>,
 }
 
-/// `bench backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupBenchArgs {
-    /// Directory for the cluster and all files; made for this run and removed afterwards. Six times --big is needed.
+    /// Directory for the cluster and all files; created and removed by this run. It needs six times --big.
     #[arg(long)]
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) storage: StorageArgs,
-    /// Without a broker.
+    /// Access the storage directly, without a broker.
     #[arg(long)]
     pub(crate) direct: bool,
-    /// Tablets with three small files each; 0 leaves that part out.
+    /// Number of tablets with three small files each; 0 skips that part.
     #[arg(long, default_value_t = 10_000)]
     pub(crate) tablets: u32,
-    /// Size of those files, about: bytes, or with KiB, MiB, GiB.
+    /// Approximate size of each small file, in bytes or with KiB, MiB or GiB.
     #[arg(long, default_value = "8KiB")]
     pub(crate) file: Size,
-    /// Files of the same tablets that are hard-linked; 0 leaves that part out.
+    /// Number of files in the small tablets for the hard-link measurement; 0 skips that part.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) links: u64,
-    /// Size of the table with big tablets, about; 0 leaves that part out.
+    /// Approximate size of the table with big tablets; 0 skips that part.
     #[arg(long, default_value = "2GiB")]
     pub(crate) big: Size,
-    /// Its tablets.
+    /// Number of tablets in the table.
     #[arg(long, default_value_t = 12)]
     pub(crate) buckets: u32,
     /// Milliseconds that a local proxy adds to each round trip to S3, for Coffer and the other tools alike.
@@ -140,35 +139,35 @@ pub(crate) struct BackupBenchArgs {
     /// Other tools, by name and separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone.
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
-    /// A directory to search for them before PATH. May be repeated.
+    /// A directory to search for the --peers tools before PATH. May be repeated.
     #[arg(long)]
     pub(crate) peers_dir: Vec<PathBuf>,
     /// Number of backends.
     #[arg(long, default_value_t = 3)]
     pub(crate) backends: u16,
-    /// How often everything but the loads is repeated; medians count.
+    /// Repetitions of everything except the loads; medians are reported.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
-    /// Seconds that one job may take.
+    /// Timeout in seconds for one job.
     #[arg(long, default_value_t = 1_800)]
     pub(crate) limit: u64,
-    /// Seconds that one call of another tool may take. One that carries files back is stopped then, and counts with this time.
+    /// Timeout in seconds for one run of another tool. A download that times out is stopped and reported with this
+    /// time.
     #[arg(long, default_value_t = 1_800)]
     pub(crate) peer_limit: u64,
-    /// First of a run of consecutive ports; without it the standard ports.
+    /// First port of a consecutive range. Default: the standard ports.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
 }
 
-/// `bench store`.
 #[derive(Debug, Args)]
 pub(crate) struct StoreBenchArgs {
     #[command(flatten)]
     pub(crate) storage: StorageArgs,
-    /// The broker to go through, host:port. Without it one is started for this run.
+    /// The broker to use, host:port. Default: start one for this run.
     #[arg(long)]
     pub(crate) broker: Option<String>,
-    /// The memory budget of the broker that is started, MiB.
+    /// Memory budget in MiB of the broker started for this run.
     #[arg(long, default_value_t = 128)]
     pub(crate) broker_budget_mib: u64,
     /// Directory for the files; it needs twice their size.
@@ -177,7 +176,7 @@ pub(crate) struct StoreBenchArgs {
     /// Number of large files; 0 for none.
     #[arg(long, default_value_t = 32)]
     pub(crate) files: usize,
-    /// Their size: bytes, or with KiB, MiB, GiB.
+    /// Size of each large file, in bytes or with KiB, MiB or GiB.
     #[arg(long, default_value = "64MiB")]
     pub(crate) size: Size,
     /// Parallel transfers of large files, for Coffer and the other tools.
@@ -186,22 +185,22 @@ pub(crate) struct StoreBenchArgs {
     /// Number of small files; 0 for none.
     #[arg(long, default_value_t = 20_000)]
     pub(crate) small: usize,
-    /// Their size.
+    /// Size of each small file.
     #[arg(long, default_value = "4KiB")]
     pub(crate) small_size: Size,
-    /// The same as --streams for small files.
+    /// Parallel transfers of small files, for Coffer and the other tools.
     #[arg(long, default_value_t = 32)]
     pub(crate) small_streams: usize,
-    /// Streams through the broker at once while its memory is watched; 0 for none.
+    /// Concurrent streams through the broker while its memory is measured; 0 for none.
     #[arg(long, default_value_t = 200)]
     pub(crate) many_streams: usize,
     /// Other tools, by name and separated by commas. For S3: s5cmd, rclone, awscli, restic; for HDFS: hdfs, rclone.
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
-    /// A directory to search for them before PATH. May be repeated.
+    /// A directory to search for the --peers tools before PATH. May be repeated.
     #[arg(long)]
     pub(crate) peers_dir: Vec<PathBuf>,
-    /// How often everything is repeated; medians count.
+    /// Repetitions of each measurement; medians are reported.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
 }
@@ -224,13 +223,12 @@ impl std::str::FromStr for Size {
     }
 }
 
-/// `bench ddl`.
 #[derive(Debug, Args)]
 pub(crate) struct DdlArgs {
-    /// Directory of a running cluster; without one there a cluster is made for this run and removed afterwards.
+    /// Directory of a running cluster. If it has none, a cluster is created and removed by this run.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Frontends of the cluster made for this run.
+    /// Number of frontends, if a cluster is created for this run.
     #[arg(long, default_value_t = 1)]
     pub(crate) frontends: u16,
     /// Clients that send statements at the same time, spread over the frontends.
@@ -239,21 +237,20 @@ pub(crate) struct DdlArgs {
     /// Duration of the run.
     #[arg(long, default_value_t = 10)]
     pub(crate) seconds: u64,
-    /// First of a run of consecutive ports; without it the standard ports.
+    /// First port of a consecutive range. Default: the standard ports.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
 }
 
-/// `bench catalog`.
 #[derive(Debug, Args)]
 pub(crate) struct CatalogArgs {
-    /// Directory for the cluster; made for this run and removed afterwards.
+    /// Directory for the cluster; created and removed by this run.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Tablets to make.
+    /// Number of tablets to create.
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) tablets: u64,
-    /// Replicas of each, and backends of the cluster.
+    /// Replicas per tablet; also the number of backends.
     #[arg(long, default_value_t = 3)]
     pub(crate) replicas: u16,
     /// Partitions of each table.
@@ -262,49 +259,46 @@ pub(crate) struct CatalogArgs {
     /// Buckets of each partition.
     #[arg(long, default_value_t = 10)]
     pub(crate) buckets: u32,
-    /// Snapshots to wait for while commits go on.
+    /// Number of metadata snapshots to wait for while commits continue.
     #[arg(long, default_value_t = 2)]
     pub(crate) snapshots: u32,
-    /// First of a run of consecutive ports; without it the standard ports.
+    /// First port of a consecutive range. Default: the standard ports.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
 }
 
-/// `bench tablets`.
 #[derive(Debug, Args)]
 pub(crate) struct TabletsArgs {
-    /// Directory for the cluster; made for this run and removed afterwards.
+    /// Directory for the cluster; created and removed by this run.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Tablets of the backend; 0 leaves that part out.
+    /// Number of tablets on the backend; 0 skips that part.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) tablets: u64,
-    /// Small loads into one tablet; 0 leaves that part out.
+    /// Number of small loads into one tablet; 0 skips that part.
     #[arg(long, default_value_t = 1_000)]
     pub(crate) loads: u64,
-    /// First of a run of consecutive ports; without it the standard ports.
+    /// First port of a consecutive range. Default: the standard ports.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
 }
 
-/// `bench failover`.
 #[derive(Debug, Args)]
 pub(crate) struct FailoverArgs {
-    /// Directory for the cluster; made for this run and removed afterwards.
+    /// Directory for the cluster; created and removed by this run.
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Frontends.
+    /// Number of frontends.
     #[arg(long, default_value_t = 3)]
     pub(crate) frontends: u16,
-    /// How often the leader is killed.
+    /// Number of times the leader is killed.
     #[arg(long, default_value_t = 20, value_parser = value_parser!(u32).range(1..=1000))]
     pub(crate) rounds: u32,
-    /// First of a run of consecutive ports; without it the standard ports.
+    /// First port of a consecutive range. Default: the standard ports.
     #[arg(long)]
     pub(crate) port_base: Option<u16>,
 }
 
-/// `bench import`.
 #[derive(Debug, Args)]
 pub(crate) struct ImportBenchArgs {
     /// Directory for the cluster and MariaDB; created and removed by this run. It needs about 400 bytes per row.
@@ -313,13 +307,13 @@ pub(crate) struct ImportBenchArgs {
     /// Rows of the table; several sizes are separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "1000000", value_parser = value_parser!(u64).range(1..))]
     pub(crate) rows: Vec<u64>,
-    /// Repetitions per size, each with another contender first; medians count.
+    /// Rounds per size, each starting with a different tool; medians are reported.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=100))]
     pub(crate) rounds: u32,
     /// Measure only the import, without `mariadb-dump | mariadb`.
     #[arg(long)]
     pub(crate) no_peer: bool,
-    /// First of a run of 20 consecutive ports.
+    /// First of 20 consecutive ports.
     #[arg(long, default_value_t = 21_000, value_parser = value_parser!(u16).range(1..=65_000))]
     pub(crate) port_base: u16,
 }

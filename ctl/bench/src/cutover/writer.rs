@@ -1,4 +1,4 @@
-//! A client that loads at a steady rate, and sends a refused load to the other cluster.
+//! A client that loads at a steady rate and retries a rejected load on the other cluster.
 
 use crate::rows::{self, Rows};
 use coffer_ctl::tour::load::Loader;
@@ -8,30 +8,30 @@ use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 pub(super) const TABLE: &str = "measured";
-/// About 1 MiB per second.
+/// Rows per load; gives about 1 MiB per second.
 const ROWS_PER_LOAD: u64 = 250;
 const LOAD_EVERY: Duration = Duration::from_millis(100);
 const RETRY_AFTER: Duration = Duration::from_millis(10);
-/// A load that neither cluster takes for this long ends the benchmark.
+/// The benchmark fails if neither cluster accepts a load for this long.
 const MAX_PAUSE: Duration = Duration::from_secs(120);
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
 
 pub(super) struct Writer {
     loaders: [Loader; 2],
-    /// The source of labels and seeds.
+    /// Number of loads so far; used for labels and seeds.
     loads: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Written {
     pub(super) rows: u64,
-    /// From the first attempt to the acknowledgement of the first load that the target took.
+    /// Time from the first attempt to the acknowledgement, for the first load that the target accepted.
     pub(super) pause: Duration,
 }
 
 impl Writer {
-    /// For the source and the target.
+    /// `loaders` connect to the source and the target, in that order.
     pub(super) fn new(loaders: [Loader; 2]) -> Writer {
         Writer { loaders, loads: 0 }
     }
@@ -45,7 +45,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes until `work` has ended and the target has taken a load.
+    /// Loads rows until `work` has finished and the target has accepted a load.
     pub(super) async fn beside<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<(T, Written)> {
         let ended = Cell::new(false);
         let writing = async {

@@ -1,6 +1,6 @@
 //! How the cost of BACKUP, SHOW SNAPSHOT and PRUNE grows with the number of snapshots in a repository.
 //!
-//! Requests are those to the broker, so a listing counts once however many pages it has.
+//! Requests are counted at the broker, so a listing counts once regardless of its number of pages.
 
 use super::data;
 use super::observe::requests;
@@ -15,19 +15,18 @@ use std::time::{Duration, Instant};
 const BUCKETS: u32 = 2;
 /// Requests per backup are averaged over this many backups, at most.
 const WINDOW: u32 = 20;
-/// Growth of that average that still counts as flat.
+/// Largest growth factor of the requests per backup that still counts as flat.
 const FLAT: f64 = 1.1;
 /// Growth of the time per snapshot that still counts as linear, given timing noise.
 const LINEAR_TIME: f64 = 1.25;
 
-/// The cost of one statement.
 struct Cost {
-    /// The mean.
+    /// Mean number of broker requests.
     requests: f64,
     times: Vec<Duration>,
 }
 
-/// The costs at one number of snapshots.
+/// The costs of the statements at a given snapshot count.
 struct Costs {
     backup: Cost,
     show: Cost,
@@ -52,7 +51,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Grow the repository from `from` to `to` snapshots and measure there.
+/// Grow the repository from `from` to `to` snapshots and measure the costs at that size.
 async fn grow(stage: &mut Stage<'_>, from: u32, to: u32) -> Result<Costs> {
     // The first backup has no base and stays out of the average.
     let window = WINDOW.min(to - from - 1);

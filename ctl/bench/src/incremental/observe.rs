@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 /// The broker counts as idle after this long without a request.
 const IDLE_AFTER: Duration = Duration::from_millis(100);
 
-/// What a repository stores.
+/// A repository's storage usage.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
-    /// Data and metadata.
+    /// Total size of data and metadata.
     pub(super) bytes: u64,
     pub(super) packs: u64,
 }
@@ -34,7 +34,7 @@ pub(super) async fn requests(stage: &Stage<'_>) -> Result<u64> {
     when_idle(stage, "coffer_broker_requests_total").await
 }
 
-/// The same for the bytes that were read from repositories, metadata included.
+/// Bytes that the broker has read from repositories, including metadata, once it is idle.
 pub(super) async fn bytes_read(stage: &Stage<'_>) -> Result<u64> {
     when_idle(stage, "coffer_broker_sent_bytes_total").await
 }
@@ -54,7 +54,7 @@ async fn when_idle(stage: &Stage<'_>, metric: &str) -> Result<u64> {
     Err(Error::timeout("cannot count requests: the broker did not become idle within --limit"))
 }
 
-/// Show whether compaction took part in a scenario.
+/// Print the number of compactions, to show whether they affected a scenario.
 pub(super) async fn print_compactions(stage: &Stage<'_>) -> Result<()> {
     let count = sum(&metrics(stage, Role::Backend).await?, "coffer_be_compactions_total");
     report::figure("compactions on one backend", &count.to_string());

@@ -1,4 +1,5 @@
-//! Bytes and time of a backup with 1% new rows. Each round loads more, then every contender backs up the same files.
+//! Bytes and time of a backup with 1% new rows. Each round loads more rows, then every backup method runs on the same
+//! files.
 
 use super::data;
 use super::observe::usage;
@@ -10,11 +11,11 @@ use coffer_ctl::client::progress;
 use coffer_stdx::Result;
 use std::time::Duration;
 
-/// One contender's results, per round.
+/// Results of one backup method, per round.
 #[derive(Debug, Default)]
 struct Rounds {
     times: Vec<Duration>,
-    /// Growth of its repository.
+    /// Growth of the repository.
     bytes: Vec<u64>,
 }
 

@@ -19,7 +19,6 @@ const LABEL: &str = "saved";
 const STEPS: u64 = 9;
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
-/// The snapshot that is restored.
 struct Saved {
     /// The size of its data files.
     bytes: u64,
@@ -58,7 +57,7 @@ pub(super) async fn measure(stage: &mut Stage<'_>, restic: Option<&Restic<'_>>) 
     Ok(())
 }
 
-/// Restores over the table, checks its rows and prints what was read.
+/// Restores over the table, checks its rows and prints the bytes read.
 async fn restore(stage: &mut Stage<'_>, saved: &Saved, what: &str, force_download: bool) -> Result<()> {
     let statement = format!(
         "RESTORE SNAPSHOT {DATABASE}.{LABEL} FROM {CHAIN} PROPERTIES (\"force_download\" = \"{force_download}\", \

@@ -16,7 +16,7 @@ pub(super) const DATABASE: &str = "bench";
 pub(super) const TABLE: &str = "measured";
 /// The repository of incremental backups.
 pub(super) const CHAIN: &str = "bench_chain";
-/// The repository of the full backups that they are compared with.
+/// The repository of full backups, the baseline for the incremental ones.
 pub(super) const BASELINE: &str = "bench_baseline";
 /// The name under which the table is restored.
 const COPY: &str = "restored";
@@ -25,13 +25,13 @@ pub(super) struct Stage<'a> {
     pub(super) args: &'a IncrementalArgs,
     pub(super) home: &'a Home,
     pub(super) state: &'a State,
-    /// The location, reached without the broker.
+    /// Direct access to the storage location, bypassing the broker.
     pub(super) store: &'a dyn Store,
     /// This scenario's folder in the location; it has one subfolder per repository.
     pub(super) folder: &'a str,
     pub(super) session: Session,
     pub(super) loader: Loader,
-    /// Loads so far; the source of labels and seeds.
+    /// Number of loads so far; used for labels and seeds.
     pub(super) loads: u64,
     pub(super) peaks: Peaks,
 }
@@ -49,7 +49,7 @@ impl<'a> Stage<'a> {
         let loader =
             Loader::new(&common::first(state, Role::Frontend)?.addresses.http, &login.user, &login.password, DATABASE)?;
         let mut session = Session::new(login);
-        // Hours pass between real backups, so the inputs of compactions would be gone by the next one.
+        // Delete compaction inputs quickly: real backups are hours apart, so the inputs would be gone by the next one.
         session.query("ADMIN SET BACKEND CONFIG (\"replaced_keep_s\" = \"1\")").await?;
         session.query(&format!("CREATE DATABASE {DATABASE}")).await?;
         for name in [CHAIN, BASELINE] {
@@ -61,7 +61,6 @@ impl<'a> Stage<'a> {
         Ok(Stage { args, home, state, store, folder, session, loader, loads: 0, peaks: Peaks::default() })
     }
 
-    /// The timeout of one job.
     pub(super) fn limit(&self) -> Duration {
         Duration::from_secs(self.args.limit)
     }

@@ -15,7 +15,7 @@ use indicatif::ProgressBar;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// It protects generated rows.
+/// Not a secret: it only protects generated rows.
 const PASSPHRASE: &str = "measured, not secret";
 
 pub(super) struct Stage<'a> {
@@ -23,11 +23,11 @@ pub(super) struct Stage<'a> {
     pub(super) home: &'a Home,
     pub(super) state: &'a State,
     session: Session,
-    /// Hard links to the table's files. Unlike the data directory, it never holds a restored copy.
+    /// A directory of hard links to the table's files. Unlike the data directory, it never holds a restored copy.
     pub(super) files: PathBuf,
     /// Size of the table's files.
     pub(super) bytes: u64,
-    /// Memory during VERIFY.
+    /// Peak memory during VERIFY.
     pub(super) peaks: Peaks,
 }
 
@@ -57,7 +57,6 @@ impl<'a> Stage<'a> {
         Ok(Stage { args, home, state, session, files, bytes, peaks: Peaks::default() })
     }
 
-    /// The timeout of one job.
     pub(super) fn limit(&self) -> Duration {
         Duration::from_secs(self.args.limit)
     }
@@ -75,7 +74,7 @@ impl<'a> Stage<'a> {
         self.session.query(&format!("DROP REPOSITORY {name}")).await.map(drop)
     }
 
-    /// Take a full backup, labelled like the repository.
+    /// Takes a full backup, with the repository's name as its label.
     pub(super) async fn backup(&mut self, repository: &str) -> Result<Duration> {
         let statement = format!(
             "BACKUP SNAPSHOT bench.{repository} TO {repository} ON (measured) PROPERTIES (\"type\" = \"full\")"
@@ -84,7 +83,6 @@ impl<'a> Stage<'a> {
         Ok(self.job(&statement, &show).await?.0)
     }
 
-    /// Restore a copy of the table.
     pub(super) async fn restore(&mut self, repository: &str) -> Result<Duration> {
         let statement = format!(
             "RESTORE SNAPSHOT bench.{repository} FROM {repository} ON (measured AS restored) \
@@ -110,7 +108,7 @@ impl<'a> Stage<'a> {
         if row.get("Status") != "[OK]" {
             return Err(Error::corrupt(format!("{statement}: {}", row.get("Status"))));
         }
-        // The target makes no allowance for the number of blobs.
+        // Pass 0 blobs: the memory target for VERIFY does not grow with the blob count.
         self.peaks.record(self.state, &format!("VERIFY {repository}"), 0);
         Ok(took)
     }

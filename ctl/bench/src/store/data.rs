@@ -1,28 +1,26 @@
-//! The files that go up and must come down the same.
+//! Generates the files to upload and compares them with the downloaded copies.
 
 use coffer_stdx::error::Context;
 use coffer_stdx::{Error, Result};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Bytes written or compared at once.
+/// Bytes written or compared at a time.
 const BLOCK: usize = 1 << 20;
 
 /// Files of one size in one directory.
 #[derive(Debug)]
 pub(crate) struct Files {
-    /// Where they lie.
     pub(crate) dir: PathBuf,
-    /// How many.
     pub(crate) count: usize,
-    /// Bytes of each.
+    /// Size of each file in bytes.
     pub(crate) size: u64,
-    /// Bytes in all.
+    /// Total size in bytes.
     pub(crate) bytes: u64,
 }
 
 impl Files {
-    /// Make them: bytes that do not compress, another file for each number.
+    /// Create `count` distinct, incompressible files.
     pub(crate) fn make(dir: &Path, count: usize, size: u64) -> Result<Files> {
         std::fs::create_dir_all(dir).context(|| format!("create {}", dir.display()))?;
         let mut random = std::fs::File::open("/dev/urandom").context(|| "open /dev/urandom")?;
@@ -35,7 +33,7 @@ impl Files {
             let mut file = std::fs::File::create(&path).context(|| format!("create {}", path.display()))?;
             while left > 0 {
                 let length = left.min(BLOCK as u64) as usize;
-                // The same block, but no two the same.
+                // Reuse one random block, but stamp each copy so that it is unique.
                 bytes.clear();
                 bytes.extend_from_slice(&block[..length]);
                 let mark = (number as u64) << 32 | (left / BLOCK as u64);
@@ -48,12 +46,11 @@ impl Files {
         Ok(Files { dir: dir.to_owned(), count, size, bytes: count as u64 * size })
     }
 
-    /// The names.
     pub(crate) fn names(&self) -> impl Iterator<Item = String> + use<> {
         (0..self.count).map(name)
     }
 
-    /// For people.
+    /// File count and size, for display.
     pub(crate) fn shown(&self) -> String {
         let (count, size) = (self.count, self.size);
         if size.is_multiple_of(1 << 20) {
@@ -63,7 +60,7 @@ impl Files {
         }
     }
 
-    /// Whether `other` holds the same files.
+    /// Fail unless the directory `other` holds identical files.
     pub(crate) fn compare(&self, other: &Path) -> Result<()> {
         for name in self.names() {
             let (ours, theirs) = (self.dir.join(&name), other.join(&name));
@@ -75,14 +72,13 @@ impl Files {
     }
 }
 
-/// What is to be carried.
+/// The files to transfer, and the transfer settings.
 #[derive(Debug)]
 pub(crate) struct Load {
-    /// The files.
     pub(crate) files: Files,
-    /// Streams at once.
+    /// Number of concurrent streams.
     pub(crate) streams: usize,
-    /// The folder of this run below the location.
+    /// This run's folder in the storage location.
     pub(crate) run: String,
 }
 

@@ -1,4 +1,4 @@
-//! One contender: our store in one of its ways, or another program.
+//! One contender in the benchmark: Coffer's store (direct or through a broker), or an external tool.
 
 use super::data::Load;
 use super::ours;
@@ -10,32 +10,28 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A contender.
+/// A client whose transfers are timed.
 #[derive(Debug)]
 pub(crate) enum Leg {
-    /// Our store.
     Ours {
-        /// For the table.
+        /// Name in the results table.
         name: &'static str,
-        /// The location.
+        /// The store, opened on the benchmark's location.
         store: Arc<dyn Store>,
     },
-    /// Another program.
     Peer(Peer),
 }
 
 impl Leg {
-    /// Our store.
     pub(crate) fn ours(name: &'static str, store: Arc<dyn Store>) -> Leg {
         Leg::Ours { name, store }
     }
 
-    /// Another program.
     pub(crate) fn peer(peer: Peer) -> Leg {
         Leg::Peer(peer)
     }
 
-    /// For the table.
+    /// Name in the results table.
     pub(crate) fn name(&self) -> &str {
         match self {
             Leg::Ours { name, .. } => name,
@@ -43,12 +39,12 @@ impl Leg {
         }
     }
 
-    /// Whether others are measured by it.
+    /// Whether this is an external tool, and thus a baseline for the others.
     pub(crate) fn is_peer(&self) -> bool {
         matches!(self, Leg::Peer(_))
     }
 
-    /// Carry the files into `folder` below the location; how long it took.
+    /// Upload the files to `folder` in the location and return the elapsed time.
     pub(crate) async fn upload(&self, load: &Load, folder: &str) -> Result<Duration> {
         if let Leg::Peer(peer) = self {
             peer.prepare(folder).await?;
@@ -61,7 +57,7 @@ impl Leg {
         Ok(begun.elapsed())
     }
 
-    /// Carry them back into the new directory `target`.
+    /// Download the files into the new directory `target` and return the elapsed time.
     pub(crate) async fn download(&self, load: &Load, folder: &str, target: &Path) -> Result<Duration> {
         std::fs::create_dir_all(target).context(|| format!("create {}", target.display()))?;
         let begun = Instant::now();

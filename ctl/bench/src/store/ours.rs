@@ -1,4 +1,4 @@
-//! Our store as a backend uses it: files read and written on blocking threads, several streams at once.
+//! Uses Coffer's store as a backend does: file I/O on blocking threads, with several concurrent streams.
 
 use super::data::Load;
 use bytes::Bytes;
@@ -12,12 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Bytes read from a file at once; smaller files are read and written whole.
+/// Bytes read from a file at a time; smaller files are read and written whole.
 const CHUNK: u64 = 1 << 20;
-/// Chunks that wait between disk and network.
+/// Chunks buffered between disk and network.
 const CHUNKS_AHEAD: usize = 8;
 
-/// Put every file.
 pub(super) async fn upload(store: &Arc<dyn Store>, load: &Load, folder: &str) -> Result<()> {
     let size = load.files.size;
     let puts = load.files.names().map(|name| {
@@ -33,14 +32,13 @@ pub(super) async fn upload(store: &Arc<dyn Store>, load: &Load, folder: &str) ->
     stream::iter(puts).buffer_unordered(load.streams.max(1)).try_collect().await
 }
 
-/// Get every file.
 pub(super) async fn download(store: &Arc<dyn Store>, load: &Load, folder: &str, target: &Path) -> Result<()> {
     let size = load.files.size;
     let gets = load.files.names().map(|name| {
         let (store, path, file) = (Arc::clone(store), format!("{folder}/{name}"), target.join(name));
         async move {
             let task = tokio::spawn(async move {
-                // With its length, as it is known to whoever restores.
+                // Pass the range, because a restore also knows the length in advance.
                 let body = store.get(&path, Some(0..size)).await?;
                 if size <= CHUNK { write_whole(body, file).await } else { write_along(body, file).await }
             });
@@ -72,7 +70,7 @@ fn read_along(path: PathBuf) -> ByteStream {
             }
         };
         if let Err(error) = chunks() {
-            // The put may be gone already.
+            // The upload may already have ended and dropped the receiver.
             let _ = sender.blocking_send(Err(error));
         }
     });

@@ -1,4 +1,4 @@
-//! Other programs that carry files to the same storage: how each is called.
+//! Runs external tools that transfer files to the same storage, for comparison.
 
 mod hdfs;
 mod local;
@@ -11,55 +11,51 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// A direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// To the storage.
     Up,
-    /// From it.
     Down,
 }
 
-/// The arguments of one call.
+/// Builds a tool's command-line arguments.
 type Arguments = fn(call: &Call<'_>) -> Vec<String>;
 
-/// The storage, and where programs are looked for.
+/// The storage location, and the search path for the tools.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Place<'a> {
-    /// The location.
+    /// The storage URL.
     pub(crate) location: &'a str,
-    /// Its properties.
     pub(crate) properties: &'a [(String, String)],
-    /// Where programs are looked for, before PATH.
+    /// Directories to search for tools before PATH.
     pub(crate) peers_dir: &'a [PathBuf],
 }
 
-/// Another program.
+/// An external tool.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    /// For the table.
+    /// Name in the results table.
     pub(crate) name: String,
     program: PathBuf,
-    /// Its settings, credentials among them: never as arguments, which everybody on a machine may read.
+    /// Environment variables, including credentials, which other local users could read if passed as arguments.
     environment: Vec<(String, String)>,
-    /// The location as it writes it.
+    /// The storage location in the tool's syntax.
     location: String,
-    /// A call before the first upload to a folder.
+    /// A command to run before the first upload to a folder.
     prepare: Option<Arguments>,
     arguments: Arguments,
 }
 
-/// What an argument list is made from.
+/// The inputs from which a tool's arguments are built.
 #[derive(Debug)]
 struct Call<'a> {
     way: Way,
     local: &'a Path,
-    /// Location and folder.
+    /// The remote folder, including the location.
     remote: String,
     streams: usize,
 }
 
-/// The wanted peers for the location's kind of storage.
+/// Set up the named tools for the location's storage type.
 pub(crate) fn find(names: &[String], args: &Place<'_>) -> Result<Vec<Peer>> {
     let scheme = args.location.split("://").next().unwrap_or_default();
     names
@@ -74,7 +70,7 @@ pub(crate) fn find(names: &[String], args: &Place<'_>) -> Result<Vec<Peer>> {
         .collect()
 }
 
-/// A program in `--peers-dir`, else on PATH.
+/// Find a program in `--peers-dir`, or else on PATH.
 fn program(name: &str, args: &Place<'_>) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = args.peers_dir.iter().cloned().chain(std::env::split_paths(&path));
@@ -84,11 +80,11 @@ fn program(name: &str, args: &Place<'_>) -> Result<PathBuf> {
              makes hdfs; --peers-dir DIR/bin"
         ))
     })?;
-    // It is called in another directory.
+    // The program runs in another working directory, so its path must be absolute.
     std::path::absolute(&found).context(|| found.display().to_string())
 }
 
-/// rclone takes the storage from its environment, so that a call is the same for each.
+/// Arguments for rclone. They are the same for every storage type, which is configured through the environment.
 fn rclone(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display().to_string();
     let paths = match call.way {
@@ -101,17 +97,15 @@ fn rclone(call: &Call<'_>) -> Vec<String> {
 }
 
 impl Peer {
-    /// Carry the files into `folder`.
     pub(crate) async fn upload(&self, load: &Load, folder: &str) -> Result<()> {
         self.call(Way::Up, &load.files.dir, folder, load.streams).await
     }
 
-    /// Carry them back.
     pub(crate) async fn download(&self, load: &Load, folder: &str, target: &Path) -> Result<()> {
         self.call(Way::Down, target, folder, load.streams).await
     }
 
-    /// What must be there before the first upload to a folder; not part of what is measured.
+    /// Run the setup that the first upload to a folder needs. It is not timed.
     pub(crate) async fn prepare(&self, folder: &str) -> Result<()> {
         match self.prepare {
             Some(arguments) => self.run(arguments, Way::Up, Path::new("."), (folder, 1)).await,
@@ -119,7 +113,7 @@ impl Peer {
         }
     }
 
-    /// Carry what is in the directory `local` to `folder`, or back.
+    /// Upload the directory `local` to `folder`, or download it from there.
     pub(crate) async fn call(&self, way: Way, local: &Path, folder: &str, streams: usize) -> Result<()> {
         self.run(self.arguments, way, local, (folder, streams)).await
     }
@@ -138,7 +132,7 @@ impl Peer {
     /// Run the program in the directory `local`, with the storage's credentials in its environment.
     pub(crate) async fn execute(&self, arguments: Vec<String>, local: &Path) -> Result<()> {
         let mut command = Command::new(&self.program);
-        // Those that keep paths as they are given see short ones.
+        // Run in `local`, so that tools that store paths as given see short ones.
         command.args(arguments).envs(self.environment.iter().cloned()).current_dir(local);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
         let output = command.output().await.context(|| format!("run {}", self.program.display()))?;

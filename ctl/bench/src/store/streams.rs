@@ -1,4 +1,4 @@
-//! Many streams through one broker at once, and what that does to its memory.
+//! Measures a broker's memory under many concurrent streams.
 
 use crate::common::mebibytes;
 use bytes::Bytes;
@@ -11,13 +11,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Bytes of each stream: more than a part, so that uploads go by parts.
+/// Bytes per stream; larger than one part, to force multipart uploads.
 const STREAM_BYTES: u64 = 20 << 20;
 const CHUNK: usize = 1 << 20;
-/// What a broker may need beyond its budget.
+/// Memory that a broker may use beyond its budget.
 const BESIDE_MIB: u64 = 64;
 
-/// Put `count` objects at once, then get them at once.
+/// Upload `count` objects concurrently, then download them concurrently.
 pub(super) async fn measure(
     store: &Arc<dyn Store>,
     folder: &str,

@@ -1,4 +1,4 @@
-//! A MariaDB or MySQL column as a Coffer column. Pure.
+//! Maps a MariaDB or MySQL column to a Coffer column. Pure.
 
 use crate::import::lexer::tokens;
 use crate::import::table::{Dialect, Kind, Literal};
@@ -24,23 +24,23 @@ const SPATIAL: [&str; 9] = [
 #[derive(Debug, Clone, Default)]
 pub(super) struct SourceColumn {
     pub(super) name: String,
-    /// Such as `int`; `json` for MariaDB's alias too.
+    /// The type name, such as `int`. MariaDB's JSON alias is reported as `json`.
     pub(super) data_type: String,
     pub(super) unsigned: bool,
     pub(super) nullable: bool,
-    /// In characters; in bytes for binary types.
+    /// Maximum length in characters, or in bytes for binary types.
     pub(super) length: u64,
     pub(super) precision: u64,
-    /// Digits after the point, of decimals and of times.
+    /// Fractional digits of a decimal or time type.
     pub(super) scale: u64,
     pub(super) charset: String,
     pub(super) default: Option<String>,
-    /// In lower case.
+    /// The EXTRA column, in lower case.
     pub(super) extra: String,
     pub(super) comment: String,
     /// The next id, if the column is AUTO_INCREMENT.
     pub(super) next_id: Option<u64>,
-    /// Values that the natural target type cannot represent.
+    /// Number of values that the natural target type cannot represent.
     pub(super) misfits: u64,
     pub(super) longest_bytes: u64,
 }
@@ -80,7 +80,7 @@ impl SourceColumn {
         quote_identifier(&self.name)
     }
 
-    /// An aggregate that counts misfits: impossible dates, and text that has no UTF-8 form.
+    /// A SQL aggregate that counts unrepresentable values: invalid dates, and text that has no UTF-8 form.
     pub(super) fn misfits_query(&self) -> Option<String> {
         let (column, charset) = (self.quoted(), &self.charset);
         if matches!(self.data_type.as_str(), "date" | "datetime" | "timestamp") {
@@ -91,7 +91,7 @@ impl SourceColumn {
         (!converts).then(|| format!("sum(CAST({round_trip} AS BINARY) <> CAST({column} AS BINARY))"))
     }
 
-    /// An aggregate for the longest value, if the type allows one that is too long.
+    /// A SQL aggregate for the longest value's length, if the type allows values above [`MAX_VALUE_BYTES`].
     pub(super) fn longest_query(&self) -> Option<String> {
         let is_unbounded = ["medium", "long", "json"].iter().any(|start| self.data_type.starts_with(start));
         if !(is_unbounded && self.data_type != "mediumint" || SPATIAL.contains(&self.data_type.as_str())) {
@@ -127,7 +127,8 @@ impl SourceColumn {
             self.stored_as(name, Kind::Number)
         };
         let sized = |bits: u64| integer(bits + u64::from(self.unsigned)).split_by(Literal::Integer);
-        // FLOAT is printed with six digits, and FLOAT(m, d) and DOUBLE(m, d) with d decimals. A product has them all.
+        // The server prints FLOAT with six digits, and FLOAT(m, d) and DOUBLE(m, d) with d decimals. Multiplying by 1e0
+        // keeps all digits.
         let float = |name: &str, kind| self.stored_as(name, kind).read_as(format!("{} * 1e0", self.quoted()));
         Some(match self.data_type.as_str() {
             "tinyint" | "smallint" | "mediumint" | "int" if self.next_id.is_some() => {
@@ -207,7 +208,7 @@ impl SourceColumn {
         })
     }
 
-    /// The column's line of CREATE TABLE. What the line leaves out is added to the notes.
+    /// The column's line in CREATE TABLE. Dropped attributes are added to the notes.
     pub(super) fn definition(&self, mapped: &mut Mapped, dialect: Dialect) -> String {
         let null = if self.nullable { "NULL" } else { "NOT NULL" };
         let mut line = format!("{} {} {null}", self.quoted(), mapped.sql_type);
@@ -242,7 +243,7 @@ impl SourceColumn {
         line
     }
 
-    /// CURRENT_TIMESTAMP with the column's digits, if it becomes a DATETIME.
+    /// CURRENT_TIMESTAMP with the column's precision, if the column maps to DATETIME.
     fn now(&self) -> Option<String> {
         let digits = if self.scale == 0 { String::new() } else { format!("({})", self.scale) };
         let is_datetime = matches!(self.data_type.as_str(), "datetime" | "timestamp") && self.misfits == 0;

@@ -79,7 +79,7 @@ fn next_id(create: &str) -> u64 {
     option.and_then(|run| run[2].text.parse().ok()).unwrap_or(1)
 }
 
-/// SHOW INDEX has one row per column, in the order of each index.
+/// Groups the rows of SHOW INDEX, which lists each index's columns in order, one per row.
 fn indexes(rows: &[Row]) -> Vec<Index> {
     let of_one_index = rows.chunk_by(|one, next| one.get("Key_name") == next.get("Key_name"));
     let index = |rows: &[Row]| Index {
@@ -90,7 +90,7 @@ fn indexes(rows: &[Row]) -> Vec<Index> {
     of_one_index.map(index).collect()
 }
 
-/// Count the rows and fill in each column's misfits and longest value, in one pass over the table.
+/// Count the rows and find each column's unrepresentable values and longest value, in one pass over the table.
 async fn scan(session: &mut Session, table: &str, columns: &mut [SourceColumn]) -> Result<u64> {
     let mut select = vec!["count(*) AS n".to_owned()];
     for (at, column) in columns.iter().enumerate() {

@@ -14,7 +14,7 @@ const MAX_BUCKETS: u64 = 128;
 pub(super) struct Index {
     pub(super) name: String,
     pub(super) columns: Vec<String>,
-    /// It can find a range of its first column.
+    /// Whether the index supports range scans on its first column.
     pub(super) ordered: bool,
 }
 
@@ -78,7 +78,7 @@ impl SourceTable {
         names.filter_map(|name| self.position(name)).collect()
     }
 
-    /// The usable columns that lead an index, the primary key first; without any, all usable columns.
+    /// Candidate split keys: the usable columns that lead an index, primary key first, or else all usable columns.
     fn split_keys(&self, mapped: &[Mapped], primary: &[usize]) -> (Vec<SplitKey>, bool) {
         let key = |at: usize| {
             let SourceColumn { name, nullable, .. } = &self.columns[at];

@@ -8,8 +8,8 @@ use coffer_proto::messages::NO_INFO_FILE;
 use coffer_stdx::Result;
 
 impl Link {
-    /// Drops obsolete snapshots, and with `prune` also what interrupted jobs left. A failure is only a warning, because
-    /// the next cleanup tries again.
+    /// Drops obsolete snapshots and, with `prune`, the leftovers of interrupted jobs. A failure is only a warning,
+    /// because the next cleanup retries.
     pub(super) async fn clean_up(&mut self, prune: bool) {
         if let Err(error) = self.remove_obsolete(prune).await {
             screen::complain(&format!("warning: old snapshots stay in the repository for now: {error}"));
@@ -19,7 +19,8 @@ impl Link {
     async fn remove_obsolete(&mut self, prune: bool) -> Result<()> {
         let repository = &self.request.repository;
         let listed = self.source.query(&format!("SHOW SNAPSHOT ON `{repository}`")).await?;
-        // Checked after the listing: a run claims the standby before its backup, so no listed snapshot is a newer run's.
+        // Check ownership after listing: a run claims the standby before its backup, so no listed snapshot belongs to a
+        // newer run.
         let standby = self.target.properties(&self.request.database).await?;
         let is_taken = matches!(self.claim.obstacle(&standby), Some(Obstacle::Cutover | Obstacle::Superseded));
         // A restore from a READ ONLY repository holds no lease on its snapshot.
@@ -40,7 +41,7 @@ impl Link {
     }
 }
 
-/// The migration keeps the snapshot that the standby holds, and the latest one as the base of the next backup.
+/// Whether a snapshot of this migration can be dropped: it is neither the standby's nor the next backup's base.
 fn is_obsolete(label: &str, standby: &Properties, latest: &str) -> bool {
     let is_ours = standby.get(MIGRATION).is_some_and(|id| label.rsplit('_').nth(1) == Some(id));
     is_ours && label != latest && label != get(standby, STANDBY_SNAPSHOT)

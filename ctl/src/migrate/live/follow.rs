@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// PRUNE lists the whole repository, so it runs less often than passes.
+/// Interval between PRUNE runs. PRUNE lists the whole repository, so it does not run after every pass.
 const PRUNE_EVERY: Duration = Duration::from_secs(3_600);
 /// Time between the status lines of a long pass.
 const STATUS_EVERY: Duration = Duration::from_secs(30);
@@ -124,7 +124,7 @@ enum Event {
         pass: Pass,
     },
     Copying,
-    /// For a cutover.
+    /// Waiting for a cutover to finish.
     Waiting,
     Failed {
         error: String,
@@ -135,7 +135,7 @@ enum Event {
 struct Display {
     output: Output,
     path: PathBuf,
-    /// The target's properties when it last answered.
+    /// The target's properties, as last read successfully.
     standby: Properties,
     passes: u64,
 }

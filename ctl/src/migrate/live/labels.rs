@@ -6,16 +6,16 @@ use crate::migrate::database::{self, Properties, STANDBY_OWNER, get};
 use coffer_ddl::properties::quoted;
 use coffer_stdx::Result;
 
-/// Loads that are read with one statement.
+/// Number of loads read per statement.
 const PAGE_ROWS: usize = 50_000;
-/// Labels that are sent with one statement; the target accepts 10,000.
+/// Number of labels sent per statement; the target accepts 10,000.
 const BATCH_LABELS: usize = 5_000;
 
-/// Sends the labels that the standby lacks of the backup with this job id, and returns their number.
+/// Sends the labels of the loads in backup job `backup` that the standby lacks, and returns their number.
 pub(super) async fn send(link: &mut Link, standby: &Properties, backup: u64) -> Result<usize> {
     let name = &link.request.database;
     let condition = database::clause(&database::of(&[(STANDBY_OWNER, get(standby, STANDBY_OWNER))]));
-    // A source of release 0.1.0 issues earlier ids again after a metadata recovery.
+    // A 0.1.0 source reuses ids after a metadata recovery.
     let mut after = get(standby, LABELS).parse().ok().filter(|sent| *sent < backup).unwrap_or(0);
     let mut sent = 0;
     loop {

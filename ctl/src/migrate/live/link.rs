@@ -12,11 +12,11 @@ use coffer_stdx::{Error, Result};
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// Leaves room for two ids in a label, which has at most 195 bytes.
+/// Maximum label prefix. Leaves room for two ids within the label limit of 195 bytes.
 const MAX_LABEL_START_BYTES: usize = 160;
-/// A cluster that takes longer to show a database counts as unreachable.
+/// A cluster that takes longer than this to return a database's properties counts as unreachable.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// MySQL error numbers of a frontend that lacks conditional changes, or that waits for the others to be upgraded.
+/// MySQL error numbers from a frontend that lacks conditional changes, or whose peers are not yet upgraded.
 const TOO_OLD: [u16; 2] = [1064, 1235];
 
 pub(super) struct Link {
@@ -24,9 +24,9 @@ pub(super) struct Link {
     pub(super) target: Cluster,
     pub(super) request: Request,
     pub(super) claim: Claim,
-    /// The start of every snapshot label.
+    /// The prefix of every snapshot label.
     pub(super) label_start: String,
-    /// With `--accounts`: those that the last pass could not copy.
+    /// With `--accounts`: the accounts that the last pass could not copy.
     pub(super) accounts: Option<Vec<String>>,
     /// The label of this run's latest snapshot.
     pub(super) latest: String,
@@ -133,7 +133,8 @@ fn is_followed(target: &Properties) -> bool {
     target.contains_key(MIGRATION) && target.contains_key(SOURCE) && !target.contains_key(OPENED)
 }
 
-/// An older release would store `read_only` without enforcing it. The probe is a conditional change of no property.
+/// Detects an older release, which would store `read_only` without enforcing it. The probe is an empty conditional
+/// change.
 async fn is_too_old(cluster: &mut Cluster, database: &str) -> Result<bool> {
     match alter(cluster, database, &Change::new(&Properties::new(), &[], &[])).await {
         Err(error) if error.number() == 0 => Err(error),
@@ -145,13 +146,13 @@ pub(super) async fn alter(cluster: &mut Cluster, database: &str, change: &Change
     cluster.query(&change.statement(database)).await.map(drop)
 }
 
-/// A database's properties, within a time limit.
+/// Reads a database's properties, with a timeout.
 pub(super) async fn inspect(cluster: &mut Cluster, database: &str) -> Result<Properties> {
     let late = format!("the {} did not answer within {} s", cluster.role, ANSWER_WITHIN.as_secs());
     tokio::time::timeout(ANSWER_WITHIN, cluster.properties(database)).await.map_err(|_| Error::timeout(late))?
 }
 
-/// 16 hexadecimal digits.
+/// A random id of 16 hexadecimal digits.
 pub(super) fn random_id() -> String {
     format!("{:016x}", RandomState::new().hash_one(std::process::id()))
 }

@@ -8,18 +8,18 @@ use crate::migrate::database::{
 pub(super) const MIGRATION: &str = "cofferctl.migration";
 /// On the target: the ids of the source's cluster and database.
 pub(super) const SOURCE: &str = "cofferctl.source";
-/// On the target: the source's labels below this position have been sent.
+/// On the target: the source's load labels with a `VisibleSequence` below this value have been sent.
 pub(super) const LABELS: &str = "cofferctl.labels";
-/// On the target: the id of the last backup job that it was given. The source has the same under [`copied`], unless it was
-/// rolled back since.
+/// On the target: the id of the last backup job sent to it. The source stores the same id under [`copied`], unless it
+/// has been rolled back since.
 pub(super) const POSITION: &str = "cofferctl.position";
-/// On the target: what opened it, [`BY_CUTOVER`] or [`BY_PROMOTION`].
+/// On the target: how it was opened for writes, [`BY_CUTOVER`] or [`BY_PROMOTION`].
 pub(super) const OPENED: &str = "cofferctl.opened";
 pub(super) const BY_CUTOVER: &str = "cutover";
 pub(super) const BY_PROMOTION: &str = "promotion";
 /// On the source: the phase of the latest cutover, and the id of its run.
 pub(super) const CUTOVER: &str = "cofferctl.cutover";
-/// On the source, during a pause: it was read-only before, and stays so after a rollback.
+/// On the source, during a pause: set if it was already read-only, so that a rollback leaves it read-only.
 const WAS_READ_ONLY: &str = "cofferctl.was_read_only";
 /// On the source: the migration that its cutover was committed to. The cluster removes it when the source becomes writable.
 pub(super) const MOVED_TO: &str = "cofferctl.moved_to";
@@ -32,12 +32,12 @@ pub(super) fn lacks_last_pass(source: &Properties, target: &Properties) -> bool 
     source.get(MOVED_SNAPSHOT).is_some_and(|snapshot| snapshot != get(target, STANDBY_SNAPSHOT))
 }
 
-/// The property of the source that says how far a standby has followed it.
+/// The key of the source property that records this standby's position.
 pub(super) fn copied(target: &Properties) -> String {
     format!("cofferctl.copied.{}", get(target, MIGRATION))
 }
 
-/// Whether the source is in an earlier state than the one that the standby was last given.
+/// Whether the source was rolled back to before the last snapshot sent to the standby.
 pub(super) fn went_back(source: &Properties, target: &Properties) -> bool {
     let number = |text: &str| text.parse::<u64>().unwrap_or(0);
     number(get(source, &copied(target))) < number(get(target, POSITION))
@@ -71,9 +71,9 @@ pub(super) enum Phase {
     Ready,
     /// The run has made the source read-only.
     Paused,
-    /// The target is verified and will be opened. There is no way back.
+    /// The target is verified and will be opened. The cutover can no longer be rolled back.
     Committed,
-    /// The run rolled back, or there was none.
+    /// The run rolled back, or no cutover was started.
     Aborted,
 }
 
@@ -87,7 +87,7 @@ impl Phase {
         }
     }
 
-    /// The value of [`CUTOVER`]. None is written twice, so a delayed change never finds its expected value again.
+    /// The value of [`CUTOVER`]. No value is written twice, so a delayed compare-and-set can never match again.
     pub(super) fn mark(self, run: &str) -> String {
         format!("{} {run}", self.word())
     }
@@ -149,7 +149,7 @@ pub(super) fn open(target: &Properties, by: &str) -> Change {
     Change::new(target, &[STANDBY, MIGRATION, STANDBY_OWNER], &set)
 }
 
-/// Whether the target was a standby and now takes writes.
+/// Whether the target was a standby and now accepts writes.
 pub(super) fn is_opened(target: &Properties) -> bool {
     target.contains_key(MIGRATION) && !is_on(target, STANDBY) && !is_on(target, READ_ONLY)
 }
@@ -159,11 +159,11 @@ pub(super) fn set_owner(target: &Properties, owner: &str) -> Change {
     Change::new(target, &[STANDBY, MIGRATION, STANDBY_OWNER], &[(STANDBY_OWNER, owner)])
 }
 
-/// What a run wants the standby for.
+/// The purpose for which a run claims the standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Follower,
-    /// Also a promotion. Followers wait for it.
+    /// A cutover or a promotion. Followers wait for it.
     Cutover,
 }
 
@@ -182,7 +182,7 @@ impl Role {
     }
 }
 
-/// A run's claim on the standby. Each pass takes a new owner name, which fences off the restores of all earlier passes.
+/// A run's claim on the standby. Each pass uses a new owner name, which fences off the restores of all earlier passes.
 #[derive(Debug)]
 pub(super) struct Claim {
     pub(super) role: Role,

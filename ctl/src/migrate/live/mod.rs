@@ -1,7 +1,7 @@
-//! Migration of a database that is taking writes: `--follow`, `--cutover` and `--promote`.
+//! Migration of a database that is accepting writes: `--follow`, `--cutover` and `--promote`.
 //!
-//! There is no state file. Every deciding fact is a property of one of the two databases (`marks`), and every change is
-//! conditional on the values that were read, so a statement from a killed or superseded run is refused.
+//! There is no state file. All state is kept in properties of the two databases (`marks`), and every change is
+//! conditional on the values that were read, so a statement from a killed or superseded run is rejected.
 
 mod cleanup;
 mod cutover;
@@ -24,7 +24,6 @@ use marks::Role;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Runs `--follow` or `--cutover`.
 pub(super) async fn run(
     args: &MigrateArgs,
     request: Request,

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 /// Time between checks for the end of another job.
 const IDLE_POLL: Duration = Duration::from_millis(100);
 
-/// What a pass did.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Pass {
     pub(super) snapshot: String,
@@ -27,7 +26,7 @@ pub(super) struct Pass {
     pub(super) bytes: u64,
     pub(super) uploaded_bytes: u64,
     pub(super) downloaded_bytes: u64,
-    /// Load labels that were sent.
+    /// Number of load labels sent.
     pub(super) labels: usize,
     /// The warnings of both jobs.
     pub(super) warnings: Vec<String>,
@@ -69,7 +68,7 @@ impl Link {
         })
     }
 
-    /// With `--accounts`, brings the target's copies up to date.
+    /// With `--accounts`, updates the accounts on the target.
     pub(super) async fn copy_accounts(&mut self) -> Result<()> {
         if self.accounts.is_some() {
             let standby = self.target.properties(&self.request.database).await?;
@@ -79,7 +78,7 @@ impl Link {
         Ok(())
     }
 
-    /// A source that was created again or rolled back must not overwrite the standby, which may be the only copy left.
+    /// Fails if the source was recreated or rolled back: it must not overwrite the standby, which may be the only copy.
     async fn check_source(&mut self, standby: &Properties) -> Result<Properties> {
         let Request { database, from, .. } = &self.request;
         if self.source.identity(database).await? != get(standby, SOURCE) {
@@ -92,12 +91,12 @@ impl Link {
         if marks::went_back(&source, standby) { Err(Error::invalid(went_back(&self.request))) } else { Ok(source) }
     }
 
-    /// Marks the source after the backup, so that any state of it with the mark has the snapshot's rows, and then the standby
-    /// before its restore.
+    /// Records the position on the source after the backup, so that any source state with this mark contains the
+    /// snapshot's rows. Then records it on the standby, before the restore.
     async fn record_position(&mut self, standby: &Properties, position: u64) -> Result<()> {
         let source = self.check_source(standby).await?;
         let (name, key) = (&self.request.database, marks::copied(standby));
-        // A run that was superseded may arrive late, and must not lower the mark.
+        // A superseded run may write late, and must not lower the recorded position.
         let mark = get(&source, &key).parse().unwrap_or(0).max(position).to_string();
         alter(&mut self.source, name, &Change::new(&source, &[&key], &[(&key, &mark)])).await?;
         let position = position.to_string();
@@ -156,7 +155,8 @@ impl Link {
     }
 }
 
-/// A database runs one job at a time. The job may be a scheduled backup, or one that an earlier run left.
+/// Waits until the database has no running job, such as a scheduled backup or one from an earlier run. A database runs
+/// only one job at a time.
 pub(super) async fn wait_until_idle(cluster: &mut Cluster, database: &str) -> Result<()> {
     let mut told = false;
     while let Some(job) = cluster.busy(database).await? {

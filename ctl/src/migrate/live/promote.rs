@@ -15,7 +15,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// A running restore gets this long to improve the recovery point. Its repository may have been lost with the source.
+/// Time allowed for a running restore to finish and improve the recovery point. It is bounded because the repository
+/// may have been lost with the source.
 const RESTORE_GRACE: Duration = Duration::from_secs(30);
 
 pub(in crate::migrate) async fn run(
@@ -64,7 +65,7 @@ fn recovery_point(standby: &Properties, name: &str) -> Result<RecoveryPoint> {
     })
 }
 
-/// A source that answers must be read-only, and must stay so if a cutover has paused it.
+/// A reachable source must be read-only, and must stay read-only if a cutover has paused it.
 async fn check_source(source: &mut Cluster, name: &str, standby: &Properties, dry_run: bool) -> Result<()> {
     let properties = match inspect(source, name).await {
         Ok(properties) => properties,
@@ -94,7 +95,7 @@ async fn check_source(source: &mut Cluster, name: &str, standby: &Properties, dr
 }
 
 async fn open(target: &mut Cluster, name: &str, standby: &Properties) -> Result<()> {
-    // Unconditional on the owner, which a follower changes with every pass.
+    // The claim does not depend on the current owner, which a follower changes with every pass.
     let mut claim = marks::set_owner(standby, &Claim::new(Role::Cutover, random_id()).next_owner());
     claim.expected.retain(|key, _| !claim.set.contains_key(key));
     alter(target, name, &claim).await?;

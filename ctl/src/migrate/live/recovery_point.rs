@@ -16,7 +16,7 @@ pub(super) struct RecoveryPoint {
 }
 
 impl RecoveryPoint {
-    /// `None` before the first pass has finished.
+    /// The standby's recovery point; `None` before the first pass has finished.
     pub(super) fn of(standby: &Properties, now: Timestamp) -> Option<RecoveryPoint> {
         let civil = DateTime::strptime("%Y-%m-%d-%H-%M-%S", get(standby, STANDBY_TIMESTAMP)).ok()?;
         let time = TimeZone::UTC.to_timestamp(civil).ok()?;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 /// Files of one tablet that are downloaded at once.
 const FILES_AT_ONCE: usize = 4;
 
-/// A tablet whose files are verified. They are removed when it is dropped.
+/// A tablet whose files are downloaded and verified. They are removed on drop.
 #[derive(Debug)]
 pub(super) struct Downloaded {
     pub(super) id: u64,

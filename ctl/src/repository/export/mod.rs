@@ -30,7 +30,6 @@ const FAILED: &str = "failed";
 /// Not attempted, because an earlier table failed for a reason that would affect this one too.
 const SKIPPED: &str = "skipped";
 
-/// What became of one table or view.
 #[derive(Debug, Serialize)]
 struct Item {
     name: String,

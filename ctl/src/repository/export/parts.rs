@@ -10,7 +10,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
-/// When the next file begins. This bounds the row group metadata that a writer holds until its file ends.
+/// The size at which a new file is started. It bounds the row group metadata that a writer keeps in memory.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PartLimit {
     bytes: u64,
@@ -19,7 +19,7 @@ pub(super) struct PartLimit {
 
 pub(super) const PART_LIMIT: PartLimit = PartLimit { bytes: 1 << 30, rows: 64 << 20 };
 
-/// What was written.
+/// Totals of the written files.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Written {
     pub(super) rows: u64,
@@ -34,7 +34,7 @@ pub(super) fn write(
     tablets: impl Iterator<Item = Result<Downloaded>>,
     limit: PartLimit,
 ) -> Result<Written> {
-    // Without its history, a schema stores columns under their present names.
+    // Drop the schema's history, so that columns are stored under their current names.
     let present = Schema { past: Past::default(), ..schema.clone() };
     let columns: Vec<usize> = (0..schema.columns.len()).collect();
     let (mut writer, mut rows, mut written) = (FileWriter::create(dir, &present)?, 0, Written::default());

@@ -1,4 +1,4 @@
-//! Exports one table or view. Its directory is filled in the scratch directory and then renamed, so it appears whole or not at all.
+//! Exports one table or view. Its directory is built in the scratch directory and renamed, so it appears atomically.
 
 use super::parts::{self, PART_LIMIT, Written};
 use super::tablets::{self, Tablets};
@@ -11,7 +11,7 @@ use indicatif::ProgressBar;
 use std::path::{Path, PathBuf};
 use tokio::sync::mpsc;
 
-/// Tablets being downloaded. One more waits, and one is being converted; all of them take disk space.
+/// Concurrent tablet downloads. One more tablet is queued and one is being converted; all of them use disk space.
 const TABLETS_AT_ONCE: usize = 3;
 const STATEMENT_FILE: &str = "create.sql";
 
@@ -69,10 +69,10 @@ impl Exporter<'_> {
                 Ok(record) => download::tablet(self.repository, &record, self.scratch, self.bar).await,
                 Err(error) => Err(error),
             };
-            // Waiting for the thread here, and not in the consumer of this stream, keeps the other responses flowing.
+            // Wait for the converter here rather than in the stream's consumer, so that the other downloads continue.
             queue.send(downloaded.context(|| format!("tablet {id} of partition '{}'", partition.name))).await.is_ok()
         });
-        // The thread stops at the first error, its own or one that it receives, and that closes the channel.
+        // The converter stops at the first error, its own or a download's, which closes the channel.
         downloads.buffer_unordered(TABLETS_AT_ONCE).all(std::future::ready).await;
         drop(sender);
         converted.await.map_err(|error| Error::bug(format!("convert the rows: {error}")))?

@@ -1,5 +1,5 @@
-//! The manifest records of the tablets to export. Each part is read once; the records wait in a scratch file, so memory holds
-//! only their positions.
+//! The manifest records of the tablets to export. Each manifest part is read once, and its records are spooled to a
+//! scratch file, so memory holds only their offsets.
 
 use coffer_repo::{PartitionMeta, Repository, SnapshotId, SnapshotInfo, TableMeta, TabletRecord};
 use coffer_stdx::error::Context;
@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 
-/// The version of a partition that never took a row. Its tablets are in no manifest.
+/// The version of a partition that was never loaded. Its tablets are in no manifest.
 const EMPTY_VERSION: u64 = 1;
 
 #[derive(Debug, Clone, Copy)]
@@ -26,7 +26,7 @@ pub(super) struct Tablets {
     spool: File,
     spooled_bytes: u64,
     entries: HashMap<u64, Entry>,
-    /// Why the first unreadable part could not be read.
+    /// The error of the first unreadable manifest part.
     damage: Option<Error>,
 }
 
@@ -50,7 +50,7 @@ impl Tablets {
         let id = info.id()?;
         for part in &info.manifests {
             let Err(error) = tablets.read_part(repository, &id, &part.name, &wanted).await else { continue };
-            // The info has a version that this build reads, so a part of a newer one has a damaged header.
+            // The info's format version is supported, so a part that claims a newer one has a damaged header.
             if !matches!(error.kind(), ErrorKind::Corrupt | ErrorKind::NotFound | ErrorKind::NotSupported) {
                 return Err(error);
             }
@@ -77,7 +77,7 @@ impl Tablets {
                 self.spooled_bytes += encoded.len() as u64;
             }
         }
-        // Only now has the part matched its hash.
+        // Accept the records only now that the part's hash has been verified.
         self.entries.extend(found);
         Ok(())
     }
@@ -88,7 +88,8 @@ impl Tablets {
         entries.fold(0, |sum, entry| sum.saturating_add(entry.bytes))
     }
 
-    /// The record of a tablet; `Corrupt` if no intact part lists it as the meta describes it.
+    /// A tablet's record. Fails with `Corrupt` unless an intact part lists it consistently with the snapshot's
+    /// metadata.
     pub(super) fn record(&self, table: &TableMeta, partition: &PartitionMeta, tablet: u64) -> Result<TabletRecord> {
         let Some(entry) = self.entries.get(&tablet) else {
             let cause = self.damage.as_ref().map(|error| format!(": {error}")).unwrap_or_default();

@@ -15,10 +15,10 @@ use coffer_repo::{
 use coffer_stdx::Result;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Most pack ids in each list of a task. With more unusable packs than this, nothing is reused.
+/// Maximum pack ids in each list of a task. With more unusable packs than this, nothing is reused.
 const MAX_LISTED_PACKS: usize = 50_000;
 
-/// What the replicated state knows about possible bases, newest first.
+/// The possible bases recorded in the replicated state, newest first.
 #[derive(Debug)]
 pub(crate) struct Candidates {
     history: Vec<PastBackup>,
@@ -35,17 +35,16 @@ pub(crate) struct Base {
     counterparts: BTreeMap<PartitionId, PartitionSummary>,
 }
 
-/// The bases of a backup, ready for its upload tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Bases {
     chosen: Vec<Base>,
     index: BaseIndex,
-    /// For each tablet, the position of a part in `index` and the tablet's id there.
+    /// For each tablet: the position of its base manifest part in `index`, and its tablet id in that part.
     sources: HashMap<TabletId, (usize, u64)>,
     round: Option<u64>,
 }
 
-/// A candidate that is gone or damaged is passed over. An outage is retried instead, because it would cost a full upload.
+/// Skips a candidate that is missing or damaged. An outage is retried instead, since skipping would cost a full upload.
 fn readable<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if !error.kind().is_transient() => {
@@ -73,7 +72,7 @@ impl Base {
         }
     }
 
-    /// A restored partition has new ids, but the same name and files.
+    /// Matches partitions by name: a restored partition has new ids, but the same name and files.
     fn match_names(&mut self, open: &mut Open<'_>) {
         let mut by_name = HashMap::new();
         for table in &self.info.tables {
@@ -129,7 +128,8 @@ impl Candidates {
     pub(crate) async fn choose(&self, repository: &Repository, job: &BackupJob) -> Result<Vec<Base>> {
         let mut open: Open<'_> = job.loaded_partitions().map(|found| (found.1.id, found)).collect();
         let mut bases: Vec<Base> = Vec::new();
-        // Partitions whose newest backup has come up. While one is still open, that backup is gone and an older one is tried.
+        // Partitions whose newest backup has been visited. If one still has no base, that backup is gone; try an older
+        // one.
         let mut expected: BTreeSet<PartitionId> = BTreeSet::new();
         for past in &self.history {
             expected.extend(past.versions.keys());
@@ -174,7 +174,8 @@ impl Candidates {
                 tablets.into_iter().filter_map(|(ours, theirs)| Some((ours, (*part_of.get(&theirs)?, theirs)))),
             );
         }
-        // A backup of an unchanged database writes no pack, so it lets nothing age out.
+        // Skip ageing (re-uploading the data of old packs) for an unchanged database, whose backup should write no
+        // pack.
         let unchanged = job.loaded_partitions().all(|(_, partition)| {
             let mut stored = chosen.iter().filter_map(|base| base.counterparts.get(&partition.id));
             stored.any(|stored| stored.version == partition.visible_version)

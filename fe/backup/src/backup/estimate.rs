@@ -1,4 +1,4 @@
-//! What a backup would upload, for EXPLAIN BACKUP. One current replica of each tablet plans the upload as a job would.
+//! Estimates the upload size for EXPLAIN BACKUP. One current replica of each tablet plans the upload as a job would.
 
 use crate::backup::UPLOAD_BATCH;
 use crate::backup::bases::{Bases, Candidates};
@@ -21,7 +21,7 @@ pub struct PartitionEstimate {
     pub table: String,
     /// The partition's name.
     pub partition: String,
-    /// The label of the snapshot that it builds on.
+    /// The label of the base snapshot.
     pub base: Option<String>,
     /// Bytes to upload.
     pub new_bytes: u64,
@@ -69,7 +69,7 @@ pub async fn estimate(
     Ok(partitions)
 }
 
-/// Gives each tablet to a live replica, preferring one that is known to have its version.
+/// Assigns each tablet to a live replica, preferring one that is known to have its version.
 fn assign(job: &BackupJob, backends: &Backends) -> Result<BTreeMap<BackendId, Vec<(TabletId, u64)>>> {
     let mut assigned: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
     for (table, partition) in job.loaded_partitions() {

@@ -1,16 +1,16 @@
-//! `plan(job, memory, facts) -> actions` of BACKUP. Pure: no I/O, no clock, no randomness.
+//! The BACKUP planner: `plan(job, memory, facts) -> actions`. Pure: no I/O, clock or randomness.
 //!
-//! PENDING -> SNAPSHOTING -> UPLOAD_SNAPSHOT -> UPLOADING -> SAVE_META -> UPLOAD_INFO -> FINISHED, or CANCELLED from any
-//! of them. A plan either proposes one change or asks for tasks; asking for what runs already is left out. So planning
-//! after every event is enough, and planning twice is harmless.
+//! PENDING -> SNAPSHOTING -> UPLOAD_SNAPSHOT -> UPLOADING -> SAVE_META -> UPLOAD_INFO -> FINISHED, or CANCELLED from
+//! any state. A plan either proposes one change or starts tasks, and omits tasks that already run. It is therefore
+//! enough to plan after each event, and harmless to plan twice.
 //!
-//! Only tablets with a version above 1 have files. Each is linked on two replicas ([`LINKS`]) and uploaded by the one on the
-//! backend that has the least to do. When that cannot serve, stays away, or gets nothing into the repository while others
-//! may, the tablet moves to a new part on another, which has the same snapshot whatever was loaded and merged since. When no
-//! replica is left, the job fails and names the tablet.
+//! Only tablets with a version above 1 have files. Each is hard-linked on two replicas ([`LINKS`]) and uploaded from
+//! the less loaded backend. If that backend fails, stays down, or stalls while the repository is reachable, the tablet
+//! moves to a new part on the other one, whose snapshot is unaffected by later loads and compactions. If no replica is
+//! left, the job fails with an error that names the tablet.
 //!
-//! A crash of the leader loses only memory: the next one links again (which finds the links of before) and goes on with
-//! the parts that are not recorded as done.
+//! A leader crash loses only in-memory state. The next leader repeats the snapshot tasks, which find the existing
+//! links, and resumes the parts that are not recorded as done.
 
 pub(crate) mod bases;
 pub mod boundaries;
@@ -31,29 +31,29 @@ use coffer_stdx::Error;
 use replicas::{Able, Can, Choice, Load, in_turn};
 use std::collections::{BTreeMap, HashMap};
 
-/// Tablets in one snapshot task.
+/// Maximum tablets per snapshot task.
 const SNAPSHOT_BATCH: usize = 5_000;
-/// Tablets in one upload task, and so in one manifest part. A task costs a dozen requests and some syncs whatever its size: so
-/// many tablets of a few small files each about fill a pack.
+/// Maximum tablets per upload task, and so per manifest part. Each task has a fixed cost of a dozen requests and some
+/// fsyncs; this many tablets of a few small files roughly fill a pack.
 pub const UPLOAD_BATCH: usize = 2_000;
-/// Bytes in one upload task, but for a tablet that is larger: so much is sent again when another backend takes over.
+/// Maximum bytes per upload task, unless one tablet is larger. Bounds what is re-sent when another backend takes over.
 const UPLOAD_BYTES: u64 = 32 << 30;
-/// A job that ends within so many seconds lets go of all its links then. Links take room only as their files are merged away,
-/// which is little in so short a time, and removing those of many small files slows the uploads beside it.
+/// Uploaded parts are unlinked early only once the job has run this long. A short job pins little disk space (only
+/// files compacted meanwhile), and unlinking many small files slows concurrent uploads.
 const UNLINK_AFTER_S: u64 = 60;
 
-/// The repository is looked through again so long after a cancelled job was cleaned up: no upload ends later.
+/// Delay between a cancelled job's cleanup and the first repository sweep. All its uploads have ended by then.
 const SWEEP_AFTER_MS: u64 = 10 * 60_000;
-/// And then so often, as long as something may be left.
+/// Interval between further sweeps while leftovers are still possible.
 const SWEEP_AGAIN_MS: u64 = 60 * 60_000;
 
-/// What to do next.
+/// Returns the next actions for a backup job.
 pub fn plan(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.state.is_over() {
         return clean_up(job, memory, facts);
     }
     let deadline = facts.deadline(job.timeout_s);
-    // The commit may be in the repository already, written before a restart: it is asked for once before time runs out.
+    // The commit may have been written before a restart, so try it once before applying the timeout.
     let late = facts.now_ms >= deadline;
     let committing = matches!(job.state, BackupState::UploadInfo { .. }) && !memory.has_failed(Key::Info);
     if late && !committing {
@@ -122,7 +122,7 @@ fn tablets(job: &BackupJob) -> impl Iterator<Item = (&Tablet, u64)> {
         .flat_map(|(_, partition)| partition.tablets.iter().map(|tablet| (tablet, partition.visible_version)))
 }
 
-/// One snapshot task per backend at a time.
+/// Starts at most one snapshot task per backend.
 fn start_snapshots(
     wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
     memory: &Memory,
@@ -136,8 +136,8 @@ fn start_snapshots(
     }
 }
 
-/// Each tablet is linked on [`LINKS`] replicas, as far as there are that can. The first one is waited for; another only while a
-/// living backend has tries left.
+/// Links each tablet on up to [`LINKS`] usable replicas. The first link is required; the job waits for another only
+/// while a live backend has retries left.
 fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let able = Able::new(memory, facts);
     let mut wanted: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
@@ -151,7 +151,7 @@ fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action
                 break;
             }
             match able.can(tablet.id, backend) {
-                // No task takes more; the others are asked for when this one has ended.
+                // Tablets beyond the batch limit are requested after this task ends.
                 Can::Now => {
                     let batch = wanted.entry(backend).or_default();
                     if batch.len() < SNAPSHOT_BATCH {
@@ -188,7 +188,7 @@ fn make_snapshots(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action
     actions
 }
 
-/// Who uploads which tablet: of the backends that have its snapshot, one that is alive and has the fewest bytes so far.
+/// Assigns each tablet's upload to a backend with its snapshot, preferring live ones with the fewest assigned bytes.
 fn holders(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<(BackendId, Vec<TabletId>)> {
     let mut holders: BTreeMap<BackendId, (u64, Vec<TabletId>)> = BTreeMap::new();
     for (tablet, _) in tablets(job) {
@@ -196,14 +196,14 @@ fn holders(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<(BackendId, V
         let links = memory.links.of(tablet.id).iter();
         let Some(best) = links.min_by_key(|backend| (!facts.up(**backend), busy(backend))) else { continue };
         let (bytes, tablets) = holders.entry(*best).or_default();
-        // A tablet is some work also without bytes.
+        // Add 1, because an empty tablet still costs some work.
         *bytes += 1 + memory.links.bytes(tablet.id);
         tablets.push(tablet.id);
     }
     holders.into_iter().map(|(backend, (_, tablets))| (backend, tablets)).collect()
 }
 
-/// Bounded parts, numbered from 1, in the order of backends.
+/// Splits the assignments into size-limited parts, numbered from 1 in backend order.
 fn parts_of(holders: &[(BackendId, Vec<TabletId>)], links: &Links) -> BTreeMap<u32, UploadPart> {
     let parts = holders.iter().flat_map(|(backend, tablets)| {
         batches(tablets, links).map(|batch| UploadPart { backend: *backend, tablets: batch.to_vec(), done: None })
@@ -211,7 +211,7 @@ fn parts_of(holders: &[(BackendId, Vec<TabletId>)], links: &Links) -> BTreeMap<u
     (1..).zip(parts).collect()
 }
 
-/// At most [`UPLOAD_BATCH`] tablets each, and [`UPLOAD_BYTES`] as far as sizes are known.
+/// Splits tablets into batches of at most [`UPLOAD_BATCH`] tablets and, where sizes are known, [`UPLOAD_BYTES`].
 fn batches<'a>(mut rest: &'a [TabletId], links: &'a Links) -> impl Iterator<Item = &'a [TabletId]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
@@ -246,13 +246,13 @@ fn upload(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memory, f
     }
 }
 
-/// Whether a part must go elsewhere: its backend left, stays away, cannot serve one of the tablets, or uploads in vain while this
-/// frontend reaches the repository.
+/// Whether a part must move: its backend was removed, stays down, has a bad replica of one of the tablets, or is
+/// stalled although this frontend can reach the repository.
 fn must_move(number: u32, part: &UploadPart, memory: &Memory, facts: &Facts) -> bool {
     let task = memory.tasks.get(&Key::Upload(number));
     match facts.health(part.backend) {
         Health::Gone => true,
-        // What it has stored already would be sent again: a restart is awaited.
+        // Moving would re-send what the backend already uploaded, so allow time for a restart.
         Health::Down { for_ms, .. } if task.is_some_and(|task| task.stored > 0) => *for_ms >= GIVE_UP_AFTER_MS,
         Health::Down { for_ms, .. } => *for_ms >= memory.timeouts.move_after_ms,
         Health::Up => {
@@ -264,13 +264,13 @@ fn must_move(number: u32, part: &UploadPart, memory: &Memory, facts: &Facts) -> 
     }
 }
 
-/// Whether a backend that may have the snapshot of a tablet is away and may soon be back with it.
+/// Whether a backend that may hold the tablet's snapshot is down but still within its grace period.
 fn may_return(tablet: &Tablet, memory: &Memory, facts: &Facts) -> bool {
     let away = |backend| matches!(facts.health(backend), Health::Down { for_ms, .. } if *for_ms < AWAIT_HOLDER_MS);
     tablet.replicas.iter().any(|backend| away(*backend) && !memory.bad.contains_key(&(tablet.id, *backend)))
 }
 
-/// The parts with the tablets of lost backends on other replicas, or `None` when nothing can or must move.
+/// Reassigns the tablets of lost backends to other replicas. Returns the new parts, or `None` if nothing moves.
 fn moved(
     job: &BackupJob,
     parts: &BTreeMap<u32, UploadPart>,
@@ -302,7 +302,7 @@ fn moved(
                 continue;
             }
             match able.choose(known, *version, &load) {
-                // From one that uploads in vain to another is no way.
+                // Do not move a tablet between two stalled backends.
                 Choice::Take(backend) if backend != part.backend && !(serves && in_vain(backend)) => {
                     *load.entry(backend).or_default() += 1;
                     go.push((*tablet, backend));
@@ -315,7 +315,7 @@ fn moved(
         if go.is_empty() {
             continue;
         }
-        // A part with other tablets is another part: its number belongs to what was asked under it.
+        // A part number stands for a fixed set of tablets, so the remaining tablets get a new number too.
         if let Some(UploadPart { backend, .. }) = stay.remove(&number) {
             homes.entry(backend).or_default().extend(wait);
         }
@@ -334,7 +334,7 @@ fn moved(
 
 fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let mut actions = Vec::new();
-    // Also one that does not run: nobody is to hear of its error any more.
+    // Also stop tasks that are not running, so that their errors are no longer shown.
     let over = |number| parts.get(number).is_none_or(|part| part.done.is_some());
     let left = memory.tasks.keys().filter(|key| matches!(key, Key::Upload(number) if over(number)));
     actions.extend(left.map(|key| Action::Stop(*key)));
@@ -367,7 +367,7 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
             Readiness::Ready => *slots -= 1,
         }
         if unmade(part) {
-            // A tablet that this replica cannot give waits for another replica, see `moved`.
+            // A tablet whose replica on this backend is bad waits for `reassign_parts` to move it.
             let ours = part.tablets.iter().filter(|id| !memory.links.has(**id, part.backend));
             let ours = ours.filter(|id| !memory.bad.contains_key(&(**id, part.backend)));
             actions.push(Action::WakeAt(facts.now_ms + memory.timeouts.move_after_ms));
@@ -389,7 +389,7 @@ fn run_uploads(job: &BackupJob, parts: &BTreeMap<u32, UploadPart>, memory: &Memo
     actions
 }
 
-/// What is uploaded and recorded needs no links. One part at a time: nobody waits for it.
+/// Removes the hard links of recorded uploads, one part at a time because it is not urgent.
 fn unlink_uploaded(parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) {
     let mut recorded = parts.iter().filter(|(_, part)| part.done.is_some());
     let Some((number, part)) = recorded.find(|(number, _)| !memory.done.contains(&Key::Unlink(**number))) else {
@@ -404,8 +404,8 @@ fn unlink_uploaded(parts: &BTreeMap<u32, UploadPart>, memory: &Memory, facts: &F
     common::start_with(memory, facts, key, || Task { key, backend: None, tablets: tablets() }, actions);
 }
 
-/// After the end: tasks stop, backends let go, a cancelled job's objects leave the repository; then the record says so.
-/// Later somebody looks again, until nothing can be left.
+/// Cleans up an ended job: stops tasks, releases backends, deletes a cancelled job's objects, then records completion.
+/// Later sweeps repeat the deletion until no leftovers are possible.
 fn clean_up(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let mut actions = Vec::new();
     if job.cleaned {
@@ -413,7 +413,7 @@ fn clean_up(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     }
     let clear = common::stop_others(memory, &mut actions);
     let released = common::release(memory, facts, &mut actions);
-    // Uploads have stopped where the job was released; only then is everything of it there to be removed.
+    // Delete objects only after the release has stopped all uploads, or late ones would be missed.
     let mut removed = job.state == BackupState::Finished;
     if !removed && clear && released {
         removed = memory.done.contains(&Key::Leftovers);
@@ -430,9 +430,9 @@ fn clean_up(job: &BackupJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     actions
 }
 
-/// When to look again for what a cancelled job left.
+/// When to sweep next for a cancelled job's leftovers.
 fn next_sweep(job: &BackupJob, memory: &Memory, facts: &Facts) -> Sweep {
-    // A backend that is away may be cut off from us alone, and go on uploading.
+    // A backend that seems down may only be partitioned from this frontend and still be uploading.
     let in_doubt = memory.has_failed(Key::Leftovers) || facts.backends.values().any(|health| *health != Health::Up);
     match job.sweep {
         _ if job.state != BackupState::Cancelled => job.sweep,

@@ -1,4 +1,4 @@
-//! Which replicas of a tablet can serve a backup, and which one is the best. Pure.
+//! Selects the replica of a tablet that a backup reads. Pure.
 
 use crate::job::action::Key;
 use crate::job::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health};
@@ -8,35 +8,34 @@ use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
 use std::collections::BTreeMap;
 
-/// Failed tries of a living backend after which a second link of a snapshot is not waited for any more.
+/// Failures of a live backend after which the job stops waiting for a snapshot's second link.
 const LINK_TRIES: u32 = 3;
 
-/// Tablets per backend, as far as chosen.
+/// Number of tablets assigned to each backend so far.
 pub(crate) type Load = BTreeMap<BackendId, usize>;
 
-/// Whether a backend can make the snapshot of a tablet, or has it.
+/// Whether, and when, a backend can provide a tablet's snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Can {
-    /// Now.
     Now,
-    /// When its task has ended.
+    /// Available when the backend's current task ends.
     Next,
-    /// From this time on: it is alive and failed a few times only.
+    /// Available at this retry time: the backend is alive and has failed only a few times.
     Soon(u64),
-    /// Maybe from this time on.
+    /// Possibly available at this time.
     Later(u64),
-    /// No.
+    /// Unavailable for this job.
     Not,
 }
 
-/// What all backends can do, looked at once in a plan: there may be very many tablets.
+/// The availability of all backends, computed once per plan because there may be very many tablets.
 pub(crate) struct Able<'p> {
     memory: &'p Memory,
     facts: &'p Facts,
     backends: BTreeMap<BackendId, Can>,
 }
 
-/// The backends of a tablet, beginning with another one for each.
+/// A tablet's backends, rotated by tablet id to spread the load.
 pub(crate) fn in_turn(tablet: &Tablet) -> impl Iterator<Item = BackendId> {
     let count = tablet.replicas.len();
     let first = (tablet.id.0 % count.max(1) as u64) as usize;
@@ -49,7 +48,6 @@ impl<'p> Able<'p> {
         Able { memory, facts, backends: backends.collect() }
     }
 
-    /// Whether this one can serve this tablet.
     pub(crate) fn can(&self, tablet: TabletId, backend: BackendId) -> Can {
         if !self.memory.bad.is_empty() && self.memory.bad.contains_key(&(tablet, backend)) {
             return Can::Not;
@@ -57,7 +55,7 @@ impl<'p> Able<'p> {
         self.backends.get(&backend).copied().unwrap_or(Can::Not)
     }
 
-    /// When nobody can now: when to look again, or why there is no use in it.
+    /// For a tablet with no replica available now: when to retry, or an error if none will become available.
     pub(crate) fn wait(&self, tablet: &Tablet, version: u64) -> Result<u64, Error> {
         let times = in_turn(tablet).filter_map(|backend| match self.can(tablet.id, backend) {
             Can::Soon(at) | Can::Later(at) => Some(at),
@@ -74,7 +72,7 @@ impl<'p> Able<'p> {
         })
     }
 
-    /// Why a backend cannot.
+    /// Why a backend cannot serve a tablet.
     fn cause(&self, tablet: TabletId, backend: BackendId) -> String {
         match (self.memory.bad.get(&(tablet, backend)), self.facts.health(backend)) {
             (Some(error), _) => error.message().to_owned(),
@@ -83,8 +81,7 @@ impl<'p> Able<'p> {
         }
     }
 
-    /// Of the replicas that can serve, one that has the snapshot already, on the backend with the least to do. One that
-    /// uploads in vain is the last choice.
+    /// Picks an available replica, preferring unstalled backends, then those with the snapshot, then the least loaded.
     pub(crate) fn choose(&self, tablet: &Tablet, version: u64, load: &Load) -> Choice {
         let able = in_turn(tablet).filter(|backend| matches!(self.can(tablet.id, *backend), Can::Now | Can::Next));
         let best = able.min_by_key(|backend| {
@@ -114,12 +111,10 @@ fn can(backend: BackendId, health: &Health, memory: &Memory, facts: &Facts) -> C
     }
 }
 
-/// Which replica serves a tablet.
 pub(crate) enum Choice {
-    /// This one, now.
     Take(BackendId),
-    /// None yet.
+    /// No replica is available yet.
     Wait,
-    /// None any more.
+    /// No replica will become available.
     Never(Error),
 }

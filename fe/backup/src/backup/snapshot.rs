@@ -1,5 +1,5 @@
-//! What the repository keeps of a backup job: its catalog objects and its summary. Pure, and the same bytes for the same
-//! record, so that a repeated write finds its object there.
+//! Builds a backup's repository metadata: its catalog objects and its summary. Pure. The same job record always yields
+//! the same bytes, so writes are idempotent.
 
 use coffer_fe_meta::catalog::database::portable;
 use coffer_fe_meta::catalog::job::{BackupJob, ManifestPart};
@@ -11,7 +11,7 @@ use coffer_repo::{
 };
 use coffer_stdx::Result;
 
-/// `__meta`.
+/// The content of the job's `__meta` object.
 pub fn meta(job: &BackupJob) -> SnapshotMeta {
     let mut views: Vec<ViewMeta> = job.views.iter().map(view_meta).collect();
     views.sort_by(|left, right| left.name.cmp(&right.name));
@@ -23,13 +23,13 @@ pub fn meta(job: &BackupJob) -> SnapshotMeta {
     }
 }
 
-/// Refuse a backup whose description no restore would read, before any of it is made.
+/// Rejects a backup whose metadata would be too large for a restore to read.
 pub fn check_size(job: &BackupJob) -> Result<()> {
     meta(job).check_size()?;
     info(job, &[], MetaRef { name: String::new(), bytes: 0 }, String::new()).check_size()
 }
 
-/// The largest version that something in the backup needs: views and LIST partitions, or key models and DELETEs.
+/// The format version that the backup's features need: views and LIST partitions, or key models and DELETEs.
 fn version(job: &BackupJob) -> u32 {
     let needed = version_for(job.tables.iter().map(|table| (&table.schema, table.had_deletes)));
     let lists = job.tables.iter().any(|table| table.partitioning.list);
@@ -82,14 +82,14 @@ fn partition_meta(partition: &Partition) -> PartitionMeta {
     }
 }
 
-/// Name and size of a `__meta` with this content; `None` when its name says that it has another.
+/// The name and size of a `__meta` with this content; `None` if the checksum in `name` does not match.
 pub fn meta_ref(meta: &SnapshotMeta, name: &str) -> Option<MetaRef> {
     let bytes = serde_json::to_vec(meta).ok()?;
     let same = name.ends_with(&Checksum::of(&bytes).to_string());
     same.then(|| MetaRef { name: name.to_owned(), bytes: bytes.len() as u64 })
 }
 
-/// `__info`.
+/// The content of the job's `__info` object.
 pub fn info(job: &BackupJob, manifests: &[ManifestPart], meta: MetaRef, cluster_id: String) -> SnapshotInfo {
     let mut views: Vec<ViewSummary> =
         job.views.iter().map(|view| ViewSummary { id: view.id.0, name: view.name.clone() }).collect();
@@ -121,7 +121,6 @@ pub fn info(job: &BackupJob, manifests: &[ManifestPart], meta: MetaRef, cluster_
     }
 }
 
-/// How the backup was requested.
 pub(crate) fn origin(job: &BackupJob) -> Origin {
     Origin {
         repository_name: Some(job.repository_name.clone()),

@@ -1,4 +1,4 @@
-//! The plan of BACKUP: every state, every fault.
+//! Tests the BACKUP planner in every state and under every fault.
 
 use super::*;
 use crate::job::cluster_status::MOVE_AFTER_MS;
@@ -12,7 +12,6 @@ fn job(world: &World) -> &BackupJob {
     &world.state.backups[&world.job]
 }
 
-/// The tablets with files that finished parts hold.
 fn uploaded(world: &World) -> Vec<TabletId> {
     let uploads = world.begun.iter().filter(|task| matches!(task.key, Key::Upload(_)));
     let mut tablets: Vec<TabletId> = uploads.flat_map(|task| task.tablets.iter().map(|(tablet, _)| *tablet)).collect();
@@ -89,7 +88,7 @@ fn a_permanent_error_ends_the_job_with_its_cause_and_leaves_nothing() {
                 let last = world.begun.last().map(|task| task.key);
                 assert_eq!(last, Some(Key::Leftovers), "released before the repository is cleaned");
             }
-            // Another replica, or another try.
+            // The job recovers by retrying or by using another replica.
             _ => assert_eq!(world.seen.last(), Some(&"FINISHED"), "{task:?}"),
         }
     }
@@ -138,7 +137,7 @@ fn tablets_without_a_living_replica_are_waited_for_and_then_fail_the_job() {
     assert!(world.cause().unwrap().contains("is not alive: refused"));
 }
 
-/// In UPLOADING, with the number, backend and tablets of the first part.
+/// A job in UPLOADING, with the number, backend and tablets of its first part.
 fn uploading() -> (World, u32, BackendId, Vec<TabletId>) {
     let mut world = World::backup();
     world.run_until(|world| world.name() == "UPLOADING");
@@ -188,7 +187,7 @@ fn a_backend_that_alone_has_a_snapshot_is_waited_for_while_its_machine_starts() 
         let mut world = World::backup();
         let (tablet, _) = tablets(job(&world)).next().unwrap();
         let (holder, other) = (tablet.replicas[0], tablet.replicas[1]);
-        // No other replica was healthy at the cut.
+        // No other replica was healthy when the version was pinned.
         let broken = (tablet.id, other);
         world.broken.insert(broken);
         world.run_until(|world| world.name() == "UPLOADING");
@@ -222,7 +221,7 @@ fn a_backend_that_stored_something_has_the_time_of_a_restart() {
 fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
     let (mut world, _, backend, tablets) = uploading();
     world.cut_off.insert(backend);
-    // While the frontend does not reach it either, nobody else would.
+    // While the frontend cannot reach the repository either, moving the part would not help.
     world.repository_away = true;
     let until = world.now_ms + 3_600_000;
     world.run_until(|world| world.now_ms > until);
@@ -328,7 +327,7 @@ fn two_jobs_over_the_same_tables_share_no_meta() {
 fn a_leader_whose_clock_is_ahead_ends_no_job() {
     let mut world = World::backup();
     world.run_until(|world| world.name() == "UPLOADING");
-    // Another frontend, or this one after a restart, two days ahead.
+    // Fail over (or restart) to a leader whose clock is two days ahead.
     world.new_leader(2 * 86_400_000);
     world.run();
     assert_eq!(world.seen, STATES);
@@ -342,7 +341,7 @@ fn time_counts_however_often_leaders_change_and_whatever_their_clocks_say() {
         let accepted_ms = world.state.backups[&world.job].times.created;
         world.state.backups.get_mut(&world.job).unwrap().timeout_s = TIMEOUT_MS / 1_000;
         world.run_until(|world| world.name() == "SNAPSHOTING");
-        // Nobody has the tablets, so that the job waits.
+        // Take all backends down so that the job waits.
         let all: Vec<BackendId> = world.health.keys().copied().collect();
         world.health.extend(all.iter().map(|backend| (*backend, down(1_000))));
         let mut ran_ms = world.now_ms - accepted_ms;
@@ -362,7 +361,7 @@ fn time_counts_however_often_leaders_change_and_whatever_their_clocks_say() {
     }
 }
 
-/// When the plan is made again if nothing happens; now, when it has something to do.
+/// The planner's next wake-up time, or the current time if it has work to do.
 fn next_wake(world: &World) -> u64 {
     let wake = |action: &Action| if let Action::WakeAt(at) = action { *at } else { world.now_ms };
     world.plan().iter().map(wake).min().unwrap()
@@ -377,12 +376,11 @@ fn cancelled() -> World {
     world
 }
 
-/// The leftovers of the job were removed so often.
 fn removals(world: &World) -> usize {
     world.begun.iter().filter(|task| task.key == Key::Leftovers).count()
 }
 
-/// As `driver` does when the time has come.
+/// Starts a sweep, as `driver` does when one is due.
 fn sweep(world: &mut World) {
     coffer_fe_meta::apply::apply(&mut world.state, &Command::Sweep { job: world.job }).into_result().unwrap();
     world.new_leader(0);
@@ -396,7 +394,7 @@ fn the_repository_is_looked_through_again_until_nothing_can_be_left() {
     let Sweep::At(at) = job(&world).sweep else { panic!("{:?}", job(&world).sweep) };
     assert_eq!((removals(&world), job(&world).is_done()), (1, false));
     assert!(at >= world.now_ms + SWEEP_AFTER_MS - 10);
-    // A backend that comes back early: once more, and again in time.
+    // A backend that returns early triggers an extra sweep; the scheduled one remains.
     sweep(&mut world);
     assert_eq!((removals(&world), job(&world).sweep), (2, Sweep::At(at)));
     world.now_ms = at;
@@ -485,14 +483,14 @@ fn a_backup_that_no_restore_could_read_ends_before_it_begins() {
     let mut world = World::backup();
     let job = world.state.backups.get_mut(&world.job).unwrap();
     job.tables[0].name = "x".repeat(64 << 20);
-    // As the driver does.
+    // Run the size check, as the driver does.
     world.memory.fatal = crate::backup::snapshot::check_size(job).err();
     world.run_until(|world| world.name() != "PENDING");
     assert!(world.begun.is_empty() && world.name() == "CANCELLED");
     assert!(world.cause().unwrap().contains("fewer tables at a time"));
 }
 
-/// The uploads that the plan begins now.
+/// The uploads that the planner would start now.
 fn begins(world: &World) -> Vec<Task> {
     let begun = world.plan().into_iter().filter_map(|action| match action {
         Action::Start(task) if matches!(task.key, Key::Upload(_)) => Some(task),

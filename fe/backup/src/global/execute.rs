@@ -35,7 +35,7 @@ pub async fn backup(context: &Context, statement: &GlobalSnapshot) -> Result<Vec
     Ok(warnings)
 }
 
-/// Writes a global snapshot. Returns whether the repository is encrypted, and so has the credentials.
+/// Writes a global snapshot. Returns whether the repository is encrypted; only then are credentials included.
 pub(crate) async fn write(
     context: &Context,
     record: &Repository,
@@ -70,7 +70,7 @@ fn capture(context: &Context, state: &State, with_credentials: bool) -> Result<C
     Content::of(state, if with_credentials { Some(&decrypt) } else { None })
 }
 
-/// RESTORE GLOBAL SNAPSHOT, or with `explain` only its rows.
+/// Runs RESTORE GLOBAL SNAPSHOT and returns the changes. With `explain`, does not apply them.
 pub async fn restore(context: &Context, who: &Who, statement: &GlobalSnapshot, explain: bool) -> Result<Vec<Change>> {
     let mut left = lower_keys(&statement.properties);
     let overwrite = match left.remove("overwrite").map(|value| value.to_ascii_lowercase()).as_deref() {
@@ -94,7 +94,8 @@ pub async fn restore(context: &Context, who: &Who, statement: &GlobalSnapshot, e
     for new in &mut plan.restore.repositories {
         new.properties = context.backends.vault().seal(&new.properties)?;
     }
-    // With its old id, a schedule would expire the snapshots of the original, which may still be running elsewhere.
+    // Assign new ids: with its old id, a schedule would expire the snapshots of the source cluster's schedule, which
+    // may still be running.
     plan.restore.schedules.iter_mut().for_each(|schedule| schedule.id = uuid::Uuid::new_v4().simple().to_string());
     let command = Command::RestoreGlobal { restore: Box::new(plan.restore), now_ms };
     if explain {

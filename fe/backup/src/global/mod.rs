@@ -39,7 +39,7 @@ struct SavedSchedule {
     spec: ScheduleSpec,
 }
 
-/// What a restore does with one object.
+/// The action that a restore takes on one object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// ROLE, USER, REPOSITORY or SCHEDULE.
@@ -48,18 +48,18 @@ pub struct Change {
     pub name: String,
     /// CREATE, REPLACE, UNCHANGED, KEEP, SKIP or DROP.
     pub action: &'static str,
-    /// Why, or what remains to be done.
+    /// The reason for the action, or a manual step that remains.
     pub detail: String,
 }
 
-/// The circumstances of a restore.
+/// Options and caller context for a global restore.
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
     /// Replace users and roles that exist and differ.
     pub overwrite: bool,
-    /// Whether the caller holds NODE_PRIV, without which ADMIN must not hand it out or change its holders.
+    /// Whether the caller holds NODE_PRIV, which is required to grant that privilege or to change its holders.
     pub holds_node: bool,
-    /// Milliseconds since the epoch.
+    /// The current time, in milliseconds since the epoch.
     pub now_ms: u64,
 }
 
@@ -73,7 +73,8 @@ pub struct Plan {
 }
 
 impl Content {
-    /// Captures a cluster. Credentials are included only if `decrypt` is given.
+    /// Captures a cluster's users, roles, repositories and schedules. Credentials are included only if `decrypt` is
+    /// given.
     pub fn of(state: &State, decrypt: Option<Decrypt<'_>>) -> Result<Content> {
         let mut content = Content { users: state.users.clone(), roles: state.roles.clone(), ..Content::default() };
         for repository in state.repositories.values() {
@@ -93,7 +94,7 @@ impl Content {
         Ok(content)
     }
 
-    /// Plans its restore into `state`.
+    /// Plans restoring this snapshot into `state`.
     pub fn plan(&self, state: &State, options: Options) -> Plan {
         let mut plan = self.plan_accounts(state, None, options);
         self.repositories.iter().for_each(|saved| plan.add_repository(state, saved, options.now_ms));
@@ -101,8 +102,8 @@ impl Content {
         plan
     }
 
-    /// Plans a copy of its users and roles alone. `source` is the id of the cluster that took the snapshot. Earlier copies from
-    /// that cluster follow their originals; other accounts are treated as in [`Content::plan`].
+    /// Plans copying only the users and roles. `source` is the id of the cluster that took the snapshot. Accounts
+    /// copied from that cluster earlier are updated or dropped to match it; others are treated as in [`Content::plan`].
     pub fn plan_copy(&self, state: &State, source: &str, options: Options) -> Plan {
         let mut plan = self.plan_accounts(state, Some(source), options);
         for (key, user) in state.users.iter().filter(|(key, _)| !self.users.contains_key(*key)) {
@@ -146,7 +147,7 @@ impl Content {
         roles.extend(plan.restore.new_roles.clone().into_iter().chain(plan.restore.replaced_roles.clone()));
         for (key, user) in &self.users {
             let (name, existing) = (AccountName::from_key(key), state.users.get(key));
-            // Root cannot be dropped, and never follows another cluster's root.
+            // Root cannot be dropped, and is never kept in sync with another cluster's root.
             let user = &User { copied_from: origin(&user.copied_from).filter(|_| !name.is_root()), ..user.clone() };
             let options = options_for(existing.and_then(|old| old.copied_from.as_deref()));
             let holds_node = |user| Rights::of(user, name.is_root(), &roles).holds(Privilege::Node);

@@ -102,7 +102,7 @@ fn a_refused_restore_changes_nothing() {
     assert!(refused.into_result().unwrap_err().message().contains("created meanwhile") && state == before);
 }
 
-/// The content is a stored format.
+/// The snapshot content is a persistent format and must stay readable.
 #[test]
 fn the_first_format_is_still_read() {
     let content: Content = serde_json::from_str(include_str!("golden.json")).unwrap();

@@ -1,4 +1,4 @@
-//! The closed list of what a job may ask for, and of what comes back.
+//! The actions that a job planner can request, and the events that report their results.
 
 use crate::job::verify_state::Listing;
 use coffer_fe_meta::catalog::job::{ManifestPart, RestoredBytes};
@@ -9,48 +9,48 @@ use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// One thing to do. Every one may be done twice.
+/// An action requested by a planner. Every action is idempotent.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "a plan holds a handful of them, for a moment")]
 pub enum Action {
-    /// Change the replicated state. When a plan asks for it, it asks for nothing else: the next plan sees the change.
+    /// Change the replicated state. A plan with a proposal has no other action, so the next plan sees the change.
     Propose(Command),
-    /// Begin a task; its end is an [`Event`].
+    /// Start a task. An [`Event`] reports its result.
     Start(Task),
-    /// Nobody needs this task any more.
+    /// Stop a task that is no longer needed.
     Stop(Key),
-    /// Plan again at this time (milliseconds since the epoch) if nothing happens before.
+    /// Plan again at this time (milliseconds since the epoch) unless an event arrives first.
     WakeAt(u64),
 }
 
-/// Which task of a job; at most one of each runs at a time.
+/// Identifies a task within a job. At most one task runs per key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {
-    /// Snapshots on one backend.
+    /// Create tablet snapshots on one backend.
     Snapshot(BackendId),
-    /// An upload, by the number of its manifest part.
+    /// An upload, identified by its manifest part number.
     Upload(u32),
-    /// Remove the links of an upload that is recorded, by its number.
+    /// Remove the hard links of a recorded upload, identified by its part number.
     Unlink(u32),
     /// Write `__meta`.
     Meta,
     /// Write `__info`.
     Info,
-    /// Make room on one backend.
+    /// Check disk space and create the restore directories on one backend.
     Prepare(BackendId),
-    /// A download, by the number in the plan.
+    /// A download, identified by its number in the plan.
     Download(u32),
     /// Move downloaded tablets into place on one backend.
     Activate(BackendId),
-    /// Remove what the job owns on one backend.
+    /// Remove the job's files on one backend.
     Release(BackendId),
-    /// Remove what the job owns in the repository.
+    /// Remove the job's leftover objects from the repository.
     Leftovers,
-    /// Check the metadata and list the packs to verify, from this position on.
+    /// Check the metadata and list the packs to verify, starting at this position.
     Inventory(u64),
     /// Read one batch of packs.
     Check(u32),
-    /// Examine or repair the suspects, and record the result.
+    /// Examine or repair the suspect packs, and record the result.
     Conclude,
 }
 
@@ -74,7 +74,7 @@ impl fmt::Display for Key {
 }
 
 impl Key {
-    /// How the logs of backends call this task of a job; some have another part behind it.
+    /// The task's name in backend logs. Some names get a further suffix there.
     pub fn name_of(self, job: JobId) -> String {
         match self {
             Key::Snapshot(_) => format!("snapshot/{job}"),
@@ -90,43 +90,43 @@ impl Key {
     }
 }
 
-/// A task: which, where, and what is in it.
+/// A task to run, with its backend and tablets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
-    /// Which.
+    /// Identifies the task within its job.
     pub key: Key,
-    /// Where; `None` for what this frontend does itself.
+    /// The backend that runs the task; `None` if this frontend runs it.
     pub backend: Option<BackendId>,
-    /// The tablets it is about, with the version for snapshots and downloads (0 otherwise).
+    /// The task's tablets, each with its version for snapshots and downloads (0 otherwise).
     pub tablets: Vec<(TabletId, u64)>,
 }
 
-/// A task ended.
+/// Reports that a task ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// Which.
+    /// The task that ended.
     pub key: Key,
-    /// When, milliseconds since the epoch.
+    /// The end time, in milliseconds since the epoch.
     pub now_ms: u64,
-    /// How.
+    /// The task's result or error.
     pub outcome: Result<Fact>,
 }
 
-/// What a task found or made.
+/// The result of a successful task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fact {
-    /// Snapshots of all tablets of the task but these.
+    /// Snapshots were created for all of the task's tablets except those in `failures`.
     Made {
-        /// Tablets that this backend cannot give.
+        /// Tablets that this backend cannot snapshot, with the reason.
         failures: Vec<(TabletId, Error)>,
-        /// What the others have.
+        /// The sizes of the snapshots that were created.
         sizes: BTreeMap<TabletId, Counts>,
     },
     /// The manifest part of an upload.
     Uploaded(ManifestPart),
     /// The file name of `__meta`.
     Meta(String),
-    /// Bytes of a download by a backend that knows no other source than the repository.
+    /// Bytes downloaded by a backend that supports only the repository as a source.
     Downloaded(u64),
     /// Bytes of a download, by source.
     Restored(RestoredBytes),
@@ -136,6 +136,6 @@ pub enum Fact {
     Checked(Vec<String>),
     /// The result of a verification.
     Concluded(VerifyResult),
-    /// Nothing more to say.
+    /// Success without a result value.
     Done,
 }

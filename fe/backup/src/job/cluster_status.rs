@@ -1,68 +1,68 @@
-//! What a plan may know besides the job record: the time and which backends are there.
+//! A planner's inputs besides the job record: the time and the health of the backends.
 
 use coffer_fe_cluster::timeouts::Timeouts;
 use coffer_proto::ids::BackendId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A backend without an answer for so long is replaced by other replicas, where a job can.
+/// Downtime after which a job moves a backend's work to other replicas, if it can.
 pub const MOVE_AFTER_MS: u64 = Timeouts::DEFAULT.move_after_ms;
-/// A backend that alone has something a backup needs is waited for so long before the job fails.
+/// How long a backup waits for the only backend with a needed replica before it fails.
 pub const GIVE_UP_AFTER_MS: u64 = 120_000;
 
-/// The same once its snapshot is made: the links are safe on its disks, and the machine may only be starting anew.
+/// How long a backup waits for the only backend with a finished snapshot. The links survive a reboot.
 pub const AWAIT_HOLDER_MS: u64 = 15 * 60_000;
 
-/// How a backend is.
+/// The health of a backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
-    /// It takes tasks.
+    /// The backend accepts tasks.
     Up,
-    /// It does not answer.
+    /// The backend does not respond.
     Down {
-        /// For so long, milliseconds.
+        /// Downtime so far, in milliseconds.
         for_ms: u64,
-        /// Which, and why.
+        /// A message that names the backend and the failure.
         cause: String,
     },
-    /// It left the cluster.
+    /// The backend was removed from the cluster.
     Gone,
 }
 
-/// The world, as one plan sees it.
+/// The cluster status as seen by one planning pass.
 #[derive(Debug, Clone, Default)]
 pub struct Facts {
-    /// Milliseconds since the epoch.
+    /// The current time, in milliseconds since the epoch.
     pub now_ms: u64,
-    /// When this driver took the job over, by the same clock. Clocks of two leaders, or of one before and after a restart,
-    /// may be days apart, and a job must not end for that: no time of another leader is compared with one of this.
+    /// When this driver took over the job, by the same clock. Clocks may differ by days between leaders or across a
+    /// restart, so times from different leaders are never compared.
     pub began_ms: u64,
-    /// How much of its timeout the job had used up by then, milliseconds.
+    /// Milliseconds of the job's timeout that were already used at `began_ms`.
     pub spent_ms: u64,
-    /// Whether frontends of an earlier build follow the log, which know no
+    /// Whether the cluster has older frontends that do not support
     /// [`JobTime`](coffer_fe_meta::command::Command::JobTime).
     pub mixed: bool,
-    /// Whether this frontend did not reach the repository of the job when it last looked.
+    /// Whether this frontend's last probe of the job's repository failed.
     pub repository_away: bool,
-    /// Of a restore: partitions that its switch takes away and that have loads nobody sees yet.
+    /// For a restore: the number of partitions to be replaced that have loads which are not yet visible.
     pub unsettled: usize,
-    /// The backends of the catalog.
+    /// The health of each backend in the catalog.
     pub backends: BTreeMap<BackendId, Health>,
-    /// Those that are to leave, which take nothing more.
+    /// Backends being decommissioned, which get no new replicas.
     pub leaving: BTreeSet<BackendId>,
 }
 
 impl Facts {
-    /// How a backend is.
+    /// The health of a backend; `Gone` if it is unknown.
     pub fn health(&self, backend: BackendId) -> &Health {
         self.backends.get(&backend).unwrap_or(&Health::Gone)
     }
 
-    /// When a job with this timeout has had its time.
+    /// The time at which a job with this timeout expires.
     pub fn deadline(&self, timeout_s: u64) -> u64 {
         self.began_ms.saturating_add(timeout_s.saturating_mul(1_000).saturating_sub(self.spent_ms))
     }
 
-    /// Whether it takes tasks.
+    /// Whether the backend accepts tasks.
     pub fn up(&self, backend: BackendId) -> bool {
         *self.health(backend) == Health::Up
     }

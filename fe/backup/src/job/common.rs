@@ -1,4 +1,4 @@
-//! What the plans of all kinds of job share: ending one, and cleaning up after its end. Pure.
+//! Planning helpers shared by all job kinds: starting tasks, cancellation and cleanup. Pure.
 
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::Facts;
@@ -8,16 +8,16 @@ use coffer_fe_meta::command::Command;
 use coffer_proto::ids::{BackendId, JobId};
 use coffer_stdx::Error;
 
-/// Tasks of one job that run on one backend at a time.
+/// Maximum concurrent tasks of one job per backend.
 pub(crate) const TASKS_PER_BACKEND: usize = 4;
 
-/// A leader writes down for the first time after so long how much of its timeout a job used up; what ends sooner needs none.
+/// Delay before a leader first records a job's elapsed time. Shorter jobs need no such log entry.
 const FIRST_TALLY_MS: u64 = 1_000;
-/// Between two such entries at most.
+/// Maximum interval between records of a job's elapsed time.
 const TALLY_EVERY_MS: u64 = 300_000;
 
-/// Write down how long the job runs, or say when that is due: when it ran as long again as is written down. So a leader that
-/// is lost takes at most half of its time with it, however soon that is, and a job ends also where leaders change often.
+/// Records the job's elapsed time whenever the time spent under this leader has doubled, or schedules a wake-up for
+/// then. A failover thus loses at most half of that time, and jobs time out even under frequent leader changes.
 pub(crate) fn tally(job: JobId, written_ms: u64, facts: &Facts) -> Action {
     let here = facts.now_ms.saturating_sub(facts.began_ms);
     let written_here = written_ms.saturating_sub(facts.spent_ms);
@@ -31,13 +31,12 @@ pub(crate) fn tally(job: JobId, written_ms: u64, facts: &Facts) -> Action {
     Action::Propose(Command::JobTime { job, used_ms: facts.spent_ms + here })
 }
 
-/// Give a job up for this reason.
 pub(crate) fn cancel(job: JobId, error: &Error, now_ms: u64) -> Vec<Action> {
     let error = JobError { kind: error.kind().name().to_owned(), message: error.message().to_owned() };
     vec![Action::Propose(Command::CancelJob { job, error, now_ms })]
 }
 
-/// The timeout of a job, with what held it up: TaskErrMsg ends with the job.
+/// Builds a job's timeout error. It includes the last task error, because TaskErrMsg is cleared when the job ends.
 pub(crate) fn too_late(text: String, memory: &Memory) -> Error {
     let last = memory.tasks.values().filter(|task| task.error.is_some()).max_by_key(|task| task.retry_at);
     match last.and_then(|task| task.error.as_ref()) {
@@ -46,12 +45,12 @@ pub(crate) fn too_late(text: String, memory: &Memory) -> Error {
     }
 }
 
-/// Start a task if it may start, or say when.
+/// Starts a task if it is ready, or schedules a wake-up for its retry.
 pub(crate) fn start(memory: &Memory, facts: &Facts, task: Task, actions: &mut Vec<Action>) {
     start_with(memory, facts, task.key, || task, actions);
 }
 
-/// The same for a task that is made only when it starts.
+/// Like [`start`], but builds the task only if it starts.
 pub(crate) fn start_with(
     memory: &Memory,
     facts: &Facts,
@@ -66,7 +65,7 @@ pub(crate) fn start_with(
     }
 }
 
-/// Start one task on each of these backends. True when all are done.
+/// Starts each task on its backend. Returns true when all are done.
 pub(crate) fn on_each(
     memory: &Memory,
     facts: &Facts,
@@ -81,8 +80,8 @@ pub(crate) fn on_each(
     all
 }
 
-/// Stop every task that is not part of cleaning up. What this frontend writes itself is awaited instead: a write that was
-/// sent may still happen, and must not happen after its leftovers were removed. True when none is left.
+/// Stops all tasks except cleanup, and returns true when none is left. Writes by this frontend are awaited instead,
+/// because a write in flight must not land after the leftovers were removed.
 pub(crate) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
     let mut clear = true;
     for (key, task) in &memory.tasks {
@@ -105,7 +104,7 @@ pub(crate) fn stop_others(memory: &Memory, actions: &mut Vec<Action>) -> bool {
     clear
 }
 
-/// Release the job on every backend that is there; the others are released when they come back. True when done.
+/// Releases the job on all live backends; the others are released when they return. Returns true when done.
 pub(crate) fn release(memory: &Memory, facts: &Facts, actions: &mut Vec<Action>) -> bool {
     let there: Vec<BackendId> = facts.backends.keys().copied().filter(|backend| facts.up(*backend)).collect();
     let task = |backend| Task { key: Key::Release(backend), backend: Some(backend), tablets: Vec::new() };

@@ -1,4 +1,4 @@
-//! The repository lease of a job, and what this frontend has done with it. No I/O.
+//! A job's repository lease, and this frontend's attempts to take and release it. No I/O.
 
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Unique across clusters, including copies of one cluster, and the same under every leader. A verification takes no
-/// lease, so that it never delays retention.
+/// The job's lease name: unique across clusters, including copies of one cluster, and stable across leaders. A
+/// verification takes no lease, so that it never delays retention.
 pub(crate) fn name(state: &State, job: JobRef<'_>) -> Option<String> {
     match job {
         JobRef::Backup(job) => Some(format!("backup-{}", job.pack_prefix)),
@@ -40,17 +40,17 @@ pub fn remover(state: &State, now_ms: u64) -> Remover {
     }
 }
 
-/// Jobs remembered in [`LeaseAttempts`].
+/// Maximum jobs remembered in [`LeaseAttempts`].
 const MAX_ATTEMPTS: usize = 1_024;
-/// Longest wait of a statement for the first write of a lease, and of an ending job for the release.
+/// How long a statement waits for a lease's first write, and an ending job for its release.
 pub(crate) const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What this frontend has tried to do with the leases of the newest jobs.
+/// This frontend's attempts to take and release the leases of recent jobs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LeaseAttempts {
     /// The jobs that have tried to take their lease.
     taken: watch::Sender<BTreeSet<JobId>>,
-    /// The leases whose release failed. DROP DATABASE may remove a job's record, and then only this names its lease.
+    /// Names of the leases whose release failed. Kept here because DROP DATABASE may remove the job's record.
     unreleased: watch::Sender<BTreeMap<JobId, String>>,
 }
 
@@ -77,7 +77,7 @@ impl LeaseAttempts {
         self.unreleased.send_modify(|leases| drop(leases.remove(&job)));
     }
 
-    /// [`remover`], which also counts the leases whose release failed as ended.
+    /// Like [`remover`], but also counts the leases whose release failed as ended.
     pub(crate) fn remover(&self, state: &State, now_ms: u64) -> Remover {
         let (mut remover, unreleased) = (remover(state, now_ms), self.unreleased.borrow());
         let ended = unreleased.iter().filter(|(job, _)| !is_active(state, **job));

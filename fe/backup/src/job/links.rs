@@ -1,20 +1,19 @@
-//! Which backends have the snapshots of a backup's tablets, as far as this leader has heard. Pure.
+//! The leader's record of which backends hold snapshots of a backup's tablets. Pure.
 
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::HashMap;
 
-/// Replicas of a tablet that link its snapshot. Compaction forgets a pinned version some time after the cut, so that a backend
-/// which is lost later would take the only copy of it along.
+/// Number of replicas that hard-link each tablet's snapshot. Compaction eventually merges the pinned version away, so
+/// with a single link, losing one backend could lose the only copy.
 pub(crate) const LINKS: usize = 2;
 
-/// The snapshot of one tablet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Made {
     on: Vec<BackendId>,
     bytes: u64,
 }
 
-/// The snapshots of a job.
+/// The locations of a job's tablet snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Links(HashMap<TabletId, Made>);
 
@@ -29,12 +28,12 @@ impl Links {
         self.of(tablet).contains(&backend)
     }
 
-    /// Bytes of a tablet; 0 when not known.
+    /// The size of a tablet's snapshot in bytes; 0 if unknown.
     pub fn bytes(&self, tablet: TabletId) -> u64 {
         self.0.get(&tablet).map_or(0, |made| made.bytes)
     }
 
-    /// A backend made the snapshot of a tablet. True when that is the first one this leader hears of.
+    /// Records a backend's snapshot of a tablet. Returns true if it is the first that this leader knows of.
     pub(crate) fn add(&mut self, tablet: TabletId, backend: BackendId, bytes: u64) -> bool {
         let known = self.0.len();
         let made = self.0.entry(tablet).or_insert_with(|| Made { on: Vec::with_capacity(LINKS), bytes });
@@ -44,7 +43,6 @@ impl Links {
         self.0.len() > known
     }
 
-    /// A backend does not have it any more.
     pub(crate) fn remove(&mut self, tablet: TabletId, backend: BackendId) {
         if let Some(made) = self.0.get_mut(&tablet) {
             made.on.retain(|other| *other != backend);

@@ -1,10 +1,10 @@
-//! Which backend downloads which tablets of a restore. Pure.
+//! Assigns a restore's tablets to download tasks and backends. Pure.
 //!
-//! A function of the record alone, so that every leader numbers the tasks alike. What moves from a lost backend to others
-//! gets new numbers at the end; the tasks of the lost one keep theirs and are void.
+//! The result depends only on the job record, so all leaders number the tasks alike. Tablets moved off a lost backend
+//! form new tasks at the end; that backend's tasks keep their numbers and become void.
 //!
-//! With a transfer plan, the tasks of the replicas that read the repository come first. A task waits only for lower numbers,
-//! so tasks never wait for each other.
+//! With a transfer plan, the tasks of the replicas that read the repository come first. A task waits only for lower
+//! numbers, which rules out deadlock.
 
 use coffer_fe_meta::catalog::job::RestoreJob;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Table, Tablet};
@@ -12,28 +12,27 @@ use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Tablets in one download task.
+/// Maximum tablets per download task.
 const DOWNLOAD_BATCH: usize = 500;
-/// Bytes of schemas in one download task, estimated: every tablet of a task carries the schema of its table.
+/// Maximum estimated schema bytes per download task. Each tablet in a task carries its table's schema.
 pub(crate) const SCHEMA_BYTES: usize = 4 << 20;
 
 /// One download task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Part {
-    /// Who downloads.
+    /// The backend that runs the download.
     pub backend: BackendId,
     /// New tablets with their versions.
     pub tablets: Vec<(TabletId, u64)>,
-    /// Its backend was lost: others have its tablets.
+    /// Whether the backend was lost and the task's tablets were reassigned.
     pub void: bool,
 }
 
-/// The places of a restore.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Placement {
-    /// All download tasks; their position, from 1, is their number.
+    /// All download tasks. A task's number is its 1-based position.
     pub(crate) parts: Vec<Part>,
-    /// Tablets with files by the backend that will hold them.
+    /// The non-empty tablets, by target backend.
     pub(crate) by_backend: BTreeMap<BackendId, Vec<(TabletId, u64)>>,
     /// Every backend that will hold a replica, with or without files.
     pub(crate) homes: BTreeSet<BackendId>,
@@ -46,7 +45,7 @@ pub(crate) struct Placement {
 /// A tablet with files: id, version, estimated bytes of its schema.
 type Filled = (TabletId, u64, usize);
 
-/// The download tasks of a job; their position, from 1, is their number.
+/// A job's download tasks. A task's number is its 1-based position.
 pub fn parts(job: &RestoreJob) -> Vec<Part> {
     let mut first: BTreeMap<(bool, BackendId), Vec<Filled>> = BTreeMap::new();
     for (position, tablet, filled) in filled(job) {
@@ -115,7 +114,7 @@ fn schema_bytes(table: &Table) -> usize {
 }
 
 impl Placement {
-    /// Of a job, after all its moves.
+    /// Computes a job's placement with all replica moves applied.
     pub(crate) fn of(job: &RestoreJob) -> Placement {
         let parts = parts(job);
         let mut by_backend: BTreeMap<BackendId, Vec<(TabletId, u64)>> = BTreeMap::new();
@@ -138,26 +137,26 @@ impl Placement {
         Placement { parts, by_backend, homes, holders, overlaps }
     }
 
-    /// The backend of a task.
     pub(crate) fn backend(&self, task: u32) -> BackendId {
         self.parts[task as usize - 1].backend
     }
 
-    /// Whether a task has a tablet that no task `serves` yet, but that an earlier one is `bringing`.
+    /// Whether the task must wait: for one of its tablets, no task can serve a copy yet (`serves`), but an earlier task
+    /// is still fetching it (`bringing`).
     pub(crate) fn waits(&self, task: u32, serves: impl Fn(u32) -> bool, bringing: impl Fn(u32) -> bool) -> bool {
         self.overlaps[task as usize - 1].iter().any(|holders| {
             !holders.iter().any(|other| serves(*other)) && holders.iter().any(|other| *other < task && bringing(*other))
         })
     }
 
-    /// The backend that a task copies a tablet from: that of the first other task that `serves` it.
+    /// The backend to copy a tablet from: that of the first other task that `serves` it.
     pub(crate) fn peer(&self, task: u32, tablet: TabletId, serves: impl Fn(u32) -> bool) -> Option<BackendId> {
         let others = self.holders.get(&tablet)?.iter().filter(|other| **other != task);
         others.copied().find(|other| serves(*other)).map(|other| self.backend(other))
     }
 }
 
-/// Keeps the placement of one job: it is asked for in every plan, and changes only with a move.
+/// Caches one job's placement, which every plan needs and only a replica move changes.
 #[derive(Default)]
 pub(crate) struct Kept(Arc<Mutex<Option<AfterMoves>>>);
 
@@ -165,9 +164,9 @@ pub(crate) struct Kept(Arc<Mutex<Option<AfterMoves>>>);
 type AfterMoves = (usize, Arc<Placement>);
 
 impl Kept {
-    /// The placement of the job, which is always the same job.
+    /// The cached placement. Must always be called with the same job.
     pub(crate) fn of(&self, job: &RestoreJob) -> Arc<Placement> {
-        // Nothing panics while it holds the lock with the value half changed.
+        // Poisoning is harmless: no panic can leave the value half updated.
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match &*kept {
             Some((moves, placement)) if *moves == job.moves.len() => Arc::clone(placement),
@@ -200,7 +199,7 @@ impl std::fmt::Debug for Kept {
     }
 }
 
-/// What is kept can be worked out again, so a copy starts without.
+/// The placement can be recomputed, so a clone starts empty.
 impl Clone for Kept {
     fn clone(&self) -> Kept {
         Kept::default()

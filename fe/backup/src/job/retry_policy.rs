@@ -1,42 +1,40 @@
-//! The one table that tells errors of tasks apart: which pass by themselves, and what is done about the others. Pure.
+//! Classifies task errors and decides how a job reacts to each class. Pure.
 //!
-//! | class | kinds | snapshot | upload | download, metadata | putting in force | room | clean-up |
+//! | class | kinds | snapshot | upload | download, metadata | activate | prepare | cleanup |
 //! |---|---|---|---|---|---|---|---|
-//! | passing | UNAVAILABLE TIMEOUT LIMIT NOT_LEADER CANCELLED | again | again | again | again | again | again |
-//! | bytes | NOT_FOUND CONFLICT CORRUPT | other replica | link again, then other replica | three tries | download again, three times | end | five tries |
-//! | request | INVALID NOT_SUPPORTED ALREADY_EXISTS DENIED NO_SPACE BUG | other replica | end | end | end | end | five tries |
+//! | transient | UNAVAILABLE TIMEOUT LIMIT NOT_LEADER CANCELLED | retry | retry | retry | retry | retry | retry |
+//! | bad data | NOT_FOUND CONFLICT CORRUPT | other replica | relink, then other replica | 3 tries | download again, 3 times | fail | 5 tries |
+//! | permanent | INVALID NOT_SUPPORTED ALREADY_EXISTS DENIED NO_SPACE BUG | other replica | fail | fail | fail | fail | 5 tries |
 //!
-//! *Again*: after a delay that doubles up to half a minute, until the job's timeout; the error is shown meanwhile. *End*:
-//! the job is cancelled with this error as its cause. A verification reports bad bytes as its result, so any error of its
-//! tasks that is not passing ends it.
+//! *Retry*: with exponential backoff up to 30 s, until the job times out; the error is shown meanwhile. *Fail*: the job
+//! is cancelled with this error. A verification reports bad data as its result, so any non-transient task error fails
+//! it.
 //!
-//! A storage that denies a task something, but with keys that were replaced since the task began, has said nothing about the
-//! new ones: that passes ([`with_new_keys`]).
+//! A DENIED error counts as transient if the credentials were replaced after the task began ([`with_new_keys`]).
 
 use crate::job::action::Key;
 use coffer_stdx::{Error, ErrorKind};
 
-/// Tries of a download or a step of the metadata whose bytes are wrong or missing: the fault may be on the way.
+/// Attempts for a download or metadata step that finds corrupt or missing data, since the fault may be in transit.
 pub(crate) const BAD_BYTES_TRIES: u32 = 3;
-/// Tries of putting in force what a backend does not have any more: a disk may fail after the download.
+/// Attempts to activate tablets that a backend has lost, for example to a disk failure after the download.
 pub(crate) const LOST_TRIES: u32 = 4;
-/// Tries of an upload on one replica whose files are wrong or missing, before another replica takes over.
+/// Upload attempts on a replica with corrupt or missing files before another replica takes over.
 pub(crate) const BAD_REPLICA_TRIES: u32 = 2;
-/// Tries of a clean-up that fails for good, before what is left is left to sweeping.
+/// Attempts for a cleanup task with non-transient errors before it is left to the sweep.
 pub(crate) const CLEANUP_TRIES: u32 = 5;
 
-/// What an error means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Class {
-    /// It may be gone the next time.
+    /// A retry may succeed.
     Passing,
-    /// What should be there is not there, or not as it was written.
+    /// Data is missing or corrupt.
     Bytes,
-    /// It will be the same the next time.
+    /// A retry would fail in the same way.
     Request,
 }
 
-/// The table. A cancel that reaches us was not ours: ours drop the task first.
+/// The class of each error kind. CANCELLED is transient because a task that the job itself cancels reports nothing.
 const CLASSES: [(ErrorKind, Class); 14] = [
     (ErrorKind::Unavailable, Class::Passing),
     (ErrorKind::Timeout, Class::Passing),
@@ -54,29 +52,26 @@ const CLASSES: [(ErrorKind, Class); 14] = [
     (ErrorKind::Bug, Class::Request),
 ];
 
-/// What to do after a failed task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Try again later.
+    /// Retry after a backoff.
     Again,
-    /// The backend has no good replica of its tablets.
+    /// The backend's replicas of the task's tablets are unusable; switch to others.
     OtherReplica,
-    /// The snapshot may be gone, with the disk for instance: make it again.
+    /// Recreate the snapshot, which may have been lost, for example with its disk.
     LinkAgain,
-    /// What was downloaded is gone from the backend, with the disk for instance: download it again.
+    /// Repeat the download, which the backend has lost, for example with its disk.
     DownloadAgain,
-    /// Leave it undone.
+    /// Skip the task.
     LeaveIt,
-    /// The job cannot go on.
     End,
 }
 
-/// Whether an error may be gone the next time.
 pub(crate) fn is_passing(kind: ErrorKind) -> bool {
     class(kind) == Class::Passing
 }
 
-/// The error of a task, as it counts when the properties of its repository were changed after it had read them.
+/// Makes a DENIED error transient. For tasks whose repository properties changed after they were read.
 pub(crate) fn with_new_keys(error: Error) -> Error {
     match error.kind() {
         ErrorKind::Denied => Error::unavailable(format!("{error} (retrying with the repository's current properties)")),
@@ -85,11 +80,11 @@ pub(crate) fn with_new_keys(error: Error) -> Error {
 }
 
 fn class(kind: ErrorKind) -> Class {
-    // Every kind has its row, which a test sees to.
+    // A test checks that every kind has a row.
     CLASSES.iter().find(|(row, _)| *row == kind).map_or(Class::Request, |(_, class)| *class)
 }
 
-/// What to do after `task` failed like this `failures` times, errors that pass left out.
+/// What to do after `task` failed with `kind`. `failures` counts only non-transient errors.
 pub(crate) fn verdict(task: Key, kind: ErrorKind, failures: u32) -> Verdict {
     match (class(kind), task) {
         (Class::Passing, _) => Verdict::Again,

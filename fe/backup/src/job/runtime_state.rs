@@ -1,9 +1,8 @@
-//! What the leader remembers of one running job, and how the end of a task changes it. Pure.
+//! The leader's in-memory state of one running job, and how task results update it. Pure.
 //!
-//! Nothing here is needed for correctness: a new leader starts with an empty memory and asks again; every task it repeats
-//! gives the same result.
+//! None of it is needed for correctness: a new leader starts empty and repeats the tasks, which are idempotent.
 //!
-//! What an error means is decided in [`retry_policy`](crate::job::retry_policy) alone.
+//! Errors are classified only in [`retry_policy`](crate::job::retry_policy).
 
 use crate::job::action::{Event, Fact, Key, Task};
 use crate::job::links::{LINKS, Links};
@@ -19,47 +18,44 @@ use coffer_stdx::retry::Policy;
 use coffer_stdx::{Error, ErrorKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Delays between tries of one task.
 const RETRY: Policy = Policy { attempts: u32::MAX, first_ms: 500, max_ms: 30_000 };
-/// Replicas that a job names when it passed them over; of more it only says that there are.
 const MAX_NAMED_REPLICAS: usize = 20;
-/// Longest text about one of them, characters.
 const MAX_REASON_CHARS: usize = 400;
-/// One task, from its first start until the job forgets it.
+/// The state of one task, from its first start until the job discards it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskMemory {
-    /// Where.
+    /// The backend that runs the task.
     pub backend: Option<BackendId>,
-    /// Whether it runs now.
+    /// Whether the task is running.
     pub running: bool,
-    /// Tries that failed since the last success.
+    /// Failed attempts since the last success.
     pub failures: u32,
-    /// Those of them that will not pass by themselves: a storage that is away for a while uses up none of the tries of bad bytes.
+    /// Non-transient failures. Counted separately so that an outage does not use up the attempts for bad data.
     pub refusals: u32,
-    /// Not before this time, milliseconds.
+    /// The earliest retry time, in milliseconds.
     pub retry_at: u64,
-    /// The last error; gone after a success.
+    /// The last error; cleared on success.
     pub error: Option<Error>,
-    /// Its tablets.
+    /// The task's tablets.
     pub tablets: Vec<TabletId>,
-    /// Files that it has moved, by all its tries.
+    /// Files transferred across all attempts.
     pub stored: u64,
 }
 
-/// All of one job.
+/// The in-memory state of one job.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Memory {
-    /// Tasks that run or failed.
+    /// Running and failed tasks.
     pub tasks: BTreeMap<Key, TaskMemory>,
     /// Tasks that need not run again.
     pub done: BTreeSet<Key>,
-    /// Who has the snapshots of tablets.
+    /// The backends that hold each tablet's snapshot.
     pub links: Links,
-    /// Sums over the tablets that have one.
+    /// Totals over the tablets that have a snapshot.
     pub counts: Counts,
     /// Replicas that cannot serve this job, and why.
     pub bad: BTreeMap<(TabletId, BackendId), Error>,
-    /// Backends whose uploads or downloads move nothing.
+    /// Backends whose uploads or downloads make no progress.
     pub(crate) vain: StalledBackends,
     /// Finished uploads that are not recorded yet.
     pub uploaded: BTreeMap<u32, ManifestPart>,
@@ -67,15 +63,15 @@ pub struct Memory {
     pub meta: Option<String>,
     /// Bytes of finished downloads.
     pub downloaded: BTreeMap<u32, u64>,
-    /// The same by source.
+    /// Bytes of finished downloads, by source.
     pub restored: BTreeMap<u32, RestoredBytes>,
-    /// Downloads whose tablets are gone from their backend since.
+    /// Downloads to repeat because their backend has since lost the tablets.
     pub again: BTreeSet<u32>,
-    /// Why the job cannot go on.
+    /// The error that fails the job.
     pub fatal: Option<Error>,
-    /// Of a restore: who downloads what.
+    /// For a restore: the cached assignment of download tasks.
     pub(crate) placement: Kept,
-    /// Of a verification.
+    /// For a verification: its in-memory state.
     pub verifying: Verifying,
     pub(crate) timeouts: Timeouts,
 }
@@ -83,13 +79,13 @@ pub struct Memory {
 /// Whether a task may start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Readiness {
-    /// Now.
+    /// The task may start now.
     Ready,
-    /// It runs.
+    /// The task is already running.
     Running,
-    /// It failed; not before this time.
+    /// The task failed and may be retried at this time.
     After(u64),
-    /// It is done.
+    /// The task has finished.
     Done,
 }
 
@@ -106,12 +102,12 @@ impl Memory {
         }
     }
 
-    /// Tries of this leader that failed since the last success.
+    /// The task's failed attempts under this leader since its last success.
     pub fn failures(&self, key: Key) -> u32 {
         self.tasks.get(&key).map_or(0, |task| task.failures)
     }
 
-    /// Whether this leader tried it and it did not work.
+    /// Whether the task has failed under this leader since its last success.
     pub fn has_failed(&self, key: Key) -> bool {
         self.failures(key) > 0
     }
@@ -121,9 +117,9 @@ impl Memory {
         self.tasks.values().filter(|task| task.running && task.backend == Some(backend)).count()
     }
 
-    /// Replicas that could not serve this job, in words.
+    /// Messages about the replicas that this job skipped.
     pub fn passed_over(&self) -> Vec<String> {
-        // One that is only behind, or ahead, is no news while others have the snapshot.
+        // Do not report a replica that is merely behind or ahead if enough others have the snapshot.
         let is_news = |((tablet, _), error): &(&(TabletId, BackendId), &Error)| {
             error.kind() != ErrorKind::Conflict || self.links.of(*tablet).len() < LINKS
         };
@@ -138,7 +134,7 @@ impl Memory {
         words
     }
 
-    /// A task was started.
+    /// Records that a task was started.
     pub fn started(&mut self, task: &Task) {
         let entry = self.tasks.entry(task.key).or_default();
         entry.running = true;
@@ -146,7 +142,7 @@ impl Memory {
         entry.tablets = task.tablets.iter().map(|(tablet, _)| *tablet).collect();
     }
 
-    /// So many files of a task are where they should be.
+    /// Records the number of files that a task has transferred.
     pub fn stored(&mut self, key: Key, files: u64) {
         let Some(task) = self.tasks.get_mut(&key).filter(|task| files > task.stored) else { return };
         task.stored = files;
@@ -155,17 +151,17 @@ impl Memory {
         }
     }
 
-    /// The repository is away for everybody: that blames no backend.
+    /// Records a general repository outage, so that no backend counts as stalled.
     pub fn repository_away(&mut self) {
         self.vain = StalledBackends::default();
     }
 
-    /// A task was stopped and forgotten.
+    /// Discards the state of a stopped task.
     pub fn stopped(&mut self, key: Key) {
         self.tasks.remove(&key);
     }
 
-    /// A task ended.
+    /// Records the result of a task.
     pub fn observe(&mut self, event: Event) {
         let Some(task) = self.tasks.get_mut(&event.key) else { return };
         task.running = false;
@@ -219,7 +215,7 @@ impl Memory {
                 self.verifying.suspects.extend(suspects);
             }
             (Key::Conclude, Fact::Concluded(result)) => self.verifying.result = Some(result),
-            // `expected` has left only the tasks that return `Fact::Done`.
+            // The other tasks return `Fact::Done`, as `expected` has checked.
             _ => drop(self.done.insert(key)),
         }
     }
@@ -235,7 +231,7 @@ impl Memory {
     }
 
     fn linked(&mut self, tablet: TabletId, backend: BackendId, size: Counts) {
-        // Counted once, however many have it.
+        // Count each tablet once, however many backends link it.
         if self.links.add(tablet, backend, size.bytes) {
             self.counts.bytes += size.bytes;
             self.counts.files += size.files;
@@ -244,7 +240,7 @@ impl Memory {
         }
     }
 
-    /// Some of a task failed in a way that may pass: the rest of it is not asked for at once.
+    /// Backs off after part of a task failed transiently, so that the rest is not requested at once.
     fn slow_down(&mut self, key: Key, task: &TaskMemory, error: &Error, now_ms: u64) {
         let failures = task.failures.saturating_add(1);
         let entry = TaskMemory {
@@ -363,7 +359,7 @@ mod tests {
         end(&mut memory, Key::Snapshot(B), Err(Error::no_space("full")));
         assert!(memory.bad.contains_key(&(T, B)) && memory.fatal.is_none());
         let mut memory = Memory::default();
-        // Made twice, on two replicas, and counted once.
+        // Linked on two replicas, but counted once.
         let size = Counts { bytes: 5, files: 2, rows: 1, deleted_rows: 1 };
         for backend in [B, BackendId(2), B] {
             let sizes = BTreeMap::from([(T, size)]);
@@ -383,7 +379,7 @@ mod tests {
         }
         let many = memory.passed_over();
         memory.bad.clear();
-        // A replica that was behind is told of only where it is missed.
+        // A lagging replica is reported only if the tablet has too few links.
         memory.bad.insert((T, B), Error::conflict("at version 4, not 5"));
         memory.links.add(T, BackendId(2), 1);
         assert_eq!(memory.passed_over().len(), 1);

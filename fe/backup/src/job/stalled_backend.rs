@@ -1,26 +1,25 @@
-//! Backends that upload or download in vain: alive, but cut off from the repository or its brokers, maybe alone. Pure.
+//! Detects stalled backends: alive, but unable to reach the repository or its brokers. Pure.
 //!
-//! Errors that pass are no reason to give up, so that a job would wait for such a backend until its timeout. When nothing of
-//! all its tries was moved for [`VAIN_AFTER_MS`], it is avoided for a while, and others are asked.
+//! Transient errors are retried indefinitely, so a job would wait for such a backend until its timeout. After
+//! [`STALLED_AFTER_MS`] of attempts without progress, the backend is avoided for a while in favour of others.
 
 use coffer_proto::ids::BackendId;
 use coffer_stdx::Error;
 use std::collections::BTreeMap;
 
-/// Tries that move no file for so long are in vain.
+/// A backend is stalled once its attempts have transferred no file for this long.
 const VAIN_AFTER_MS: u64 = 10 * 60_000;
-/// And at least so many: a backend that was away for long has not tried.
+/// Minimum failed attempts for a stall, so that a backend that was merely down does not count.
 const VAIN_TRIES: u32 = 3;
-/// After its last try a backend is avoided for so long.
+/// How long a stalled backend is avoided after its last attempt.
 const AVOIDED_MS: u64 = 60 * 60_000;
 
-/// Tries in a row that moved nothing.
+/// Consecutive failed attempts without progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Tries {
     count: u32,
     first_ms: u64,
     last_ms: u64,
-    /// Of the last one.
     error: Error,
 }
 
@@ -30,12 +29,12 @@ impl Tries {
     }
 }
 
-/// Failed transfers by backend, until one of them moves something.
+/// Each backend's failed transfers since its last progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StalledBackends(BTreeMap<BackendId, Tries>);
 
 impl StalledBackends {
-    /// A transfer failed there, in a way that may pass.
+    /// Records a transient transfer failure on a backend.
     pub(crate) fn failed(&mut self, backend: BackendId, error: &Error, now_ms: u64) {
         let fresh = || Tries { count: 0, first_ms: now_ms, last_ms: now_ms, error: error.clone() };
         let tries = self.0.entry(backend).or_insert_with(fresh);
@@ -47,22 +46,22 @@ impl StalledBackends {
         };
     }
 
-    /// Something of a transfer there is done.
+    /// Records transfer progress on a backend, which clears its failures.
     pub(crate) fn stored(&mut self, backend: BackendId) {
         self.0.remove(&backend);
     }
 
-    /// Whether nothing was moved there since a try failed: it may turn out to be cut off, too.
+    /// Whether the backend failed recently and has made no progress since, so it may turn out to be stalled.
     pub(crate) fn is_in_doubt(&self, backend: BackendId, now_ms: u64) -> bool {
         self.0.get(&backend).is_some_and(|tries| now_ms < tries.last_ms + AVOIDED_MS)
     }
 
-    /// Whether other backends are better asked.
+    /// Whether the backend is stalled and others should be preferred.
     pub(crate) fn avoids(&self, backend: BackendId, now_ms: u64) -> bool {
         self.is_in_doubt(backend, now_ms) && self.0.get(&backend).is_some_and(Tries::are_in_vain)
     }
 
-    /// For the warnings of the job.
+    /// One job warning per stalled backend.
     pub(crate) fn in_words(&self) -> impl Iterator<Item = String> {
         let vain = self.0.iter().filter(|(_, tries)| tries.are_in_vain());
         vain.map(|(backend, tries)| {
@@ -81,7 +80,7 @@ mod tests {
         const B: BackendId = BackendId(1);
         let error = Error::unavailable("refused");
         let mut vain = StalledBackends::default();
-        // It was away meanwhile: that is no try.
+        // Two failures far apart are not a stall: the backend may have been down in between.
         for now_ms in [0, VAIN_AFTER_MS] {
             vain.failed(B, &error, now_ms);
             assert!(!vain.avoids(B, now_ms) && vain.is_in_doubt(B, now_ms) && vain.in_words().next().is_none());

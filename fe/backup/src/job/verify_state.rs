@@ -1,4 +1,4 @@
-//! What the leader remembers of a running verification.
+//! The leader's in-memory state of a running verification.
 
 use coffer_fe_meta::catalog::verify::VerifyResult;
 use std::collections::BTreeSet;
@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 /// An inventory, split into tasks. The pack lists stay with the runner.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// In position order.
+    /// The batches, in position order.
     pub batches: Vec<Batch>,
     /// Where the next inventory starts, if packs remain.
     pub next: Option<u64>,
     /// The size of all selected packs.
     pub total_bytes: u64,
-    /// The size of those before the first batch.
+    /// The size of the packs before the first batch.
     pub skipped_bytes: u64,
     /// When the newest snapshot was committed, by the store's clock.
     pub committed_ms: u64,
@@ -21,22 +21,22 @@ pub struct Listing {
 /// The packs of one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch {
-    /// The position of the last one.
+    /// The position of the last pack.
     pub last: u64,
-    /// Their size.
+    /// The total size of the packs.
     pub bytes: u64,
 }
 
-/// A new leader starts with the default and the job's checkpoint.
+/// A verification's in-memory state. A new leader starts from the default and the job's checkpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verifying {
     /// The current inventory.
     pub listing: Option<Listing>,
-    /// Its finished batches.
+    /// The finished batches of the current inventory.
     pub checked: BTreeSet<u32>,
     /// The ids of the packs that failed their check.
     pub suspects: BTreeSet<String>,
-    /// The conclusion.
+    /// The final result, once known.
     pub result: Option<VerifyResult>,
 }
 

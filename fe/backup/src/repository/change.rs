@@ -1,11 +1,10 @@
 //! CREATE, ALTER and DROP REPOSITORY.
 //!
-//! Creating proves first, along the way that jobs will take, that the location can be written, read and deleted from; only
-//! then is the repository known. A crash in between leaves an empty repository at the location, to which the next CREATE
-//! attaches. READ ONLY attaches to a repository that exists and writes nothing. Altering proves the same with the new
-//! properties, unless it changes nothing that the storage sees. `delete_if_exists` removes the folder of that name first; a
-//! crash in between leaves a part of what was there, which the same statement removes. Dropping forgets; what is at the
-//! location stays. Secrets are sealed before they go into the log.
+//! CREATE first tests write, read and delete access over the path that jobs use, and only then registers the
+//! repository. A crash in between leaves an empty repository, which the next CREATE attaches to. READ ONLY attaches to
+//! an existing repository and writes nothing. ALTER repeats the test with the new properties, unless none affects the
+//! storage. `delete_if_exists` first removes the named folder; after a crash, rerunning the statement removes the rest.
+//! DROP only unregisters the repository and leaves its files. Secrets are encrypted before they enter the Raft log.
 
 use super::properties::{DELETE_IF_EXISTS, REMOTE_NAME, limits, removal, translated};
 use super::protection::{check_lock, check_names, key_file_warning, take_credential};
@@ -27,7 +26,7 @@ use coffer_store::{Store, hdfs, s3};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// So long DROP REPOSITORY waits for the clean-up after cancelled backups.
+/// How long DROP REPOSITORY waits for cancelled backups to clean up.
 const CLEAN_WITHIN: Duration = Duration::from_secs(10);
 
 /// The result of CREATE REPOSITORY.
@@ -93,13 +92,13 @@ pub async fn create(context: &Context, statement: CreateRepository) -> Result<Cr
         limits: wanted.limits,
     };
     context.meta.propose(Command::CreateRepository(new)).await?;
-    // Whoever wants another repository there has to hear that this is the one that exists.
+    // Also a warning, because the user may have meant to create a new repository and not attach to this one.
     warnings.extend((!info.is_empty()).then(|| info.clone()));
     Ok(Created { info, warnings })
 }
 
-/// The repository a statement describes, the name that it says the repository has at its location, and whether what is
-/// there under that name is to be removed first.
+/// Returns the repository that a statement describes, its explicit remote name if any, and whether to delete the
+/// existing folder of that name first.
 fn wanted(statement: CreateRepository) -> Result<(Repository, Option<String>, bool)> {
     coffer_repo::layout::check_name(&statement.name)?;
     let (limits, mut properties) = limits(statement.properties)?;
@@ -107,7 +106,7 @@ fn wanted(statement: CreateRepository) -> Result<(Repository, Option<String>, bo
     if removes {
         check_removal(&statement.access, statement.read_only)?;
     }
-    // What is removed has the name that the statement says, never one that is found.
+    // Delete only the folder that the statement names, never one that was discovered.
     let given = properties.remove(REMOTE_NAME).or_else(|| removes.then(|| statement.name.clone()));
     given.iter().try_for_each(|name| coffer_repo::layout::check_name(name))?;
     let access = match statement.access {
@@ -134,7 +133,7 @@ fn wanted(statement: CreateRepository) -> Result<(Repository, Option<String>, bo
     Ok((wanted, given, removes))
 }
 
-/// Whether a statement of this kind can remove the repository that is there.
+/// Checks that `delete_if_exists` is allowed for this kind of repository.
 fn check_removal(access: &RepositoryAccess, read_only: bool) -> Result<()> {
     if *access != RepositoryAccess::S3 {
         return Err(Error::not_supported(format!(
@@ -148,7 +147,7 @@ fn check_removal(access: &RepositoryAccess, read_only: bool) -> Result<()> {
     Ok(())
 }
 
-/// No endpoint holds a password either; the error does not repeat it.
+/// Rejects passwords in endpoint URLs, without echoing the value in the error.
 fn check_properties(properties: &Properties) -> Result<()> {
     match properties.iter().find(|(name, value)| *name != PASSPHRASE && holds_password(value)) {
         None => Ok(()),
@@ -163,10 +162,9 @@ fn holds_password(url: &str) -> bool {
     coffer_stdx::secret::login_of_url(url).is_some()
 }
 
-/// No location holds a password. Without a broker the statement names the kind of storage, and the location must be of
-/// that kind.
+/// Rejects a password in the location. Without a broker, the scheme must match the statement's storage type.
 fn check_location(access: &Access, location: &str) -> Result<()> {
-    // Locations show everywhere: the error does not repeat this one.
+    // Do not echo the location, because it contains a password.
     if holds_password(location) {
         return Err(Error::invalid(
             "the location of a repository must not hold a password (scheme://user:password@...): locations are shown \
@@ -177,7 +175,7 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
     let (kind, schemes): (&str, &[&str]) = match access {
         Access::Broker(_) => return Ok(()),
         Access::S3 => ("S3", s3::SCHEMES),
-        // Opening the store reports it as unsupported.
+        // Opening the store reports `viewfs` as unsupported.
         Access::Hdfs if scheme == "viewfs" => return Ok(()),
         Access::Hdfs => ("HDFS", &["hdfs"]),
         Access::Local => ("LOCAL", &["file"]),
@@ -191,7 +189,7 @@ fn check_location(access: &Access, location: &str) -> Result<()> {
     )))
 }
 
-/// Create or attach, through the path that jobs take.
+/// Creates or attaches to the repository, using the same access route as jobs.
 async fn prove(
     context: &Context,
     wanted: &Repository,
@@ -239,7 +237,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     }
     let mut properties = translated(&repository.location, properties)?;
     check_properties(&properties)?;
-    // The same property under another of its names gives way.
+    // Setting a property removes its aliases.
     let same_property = if repository.location.starts_with("hdfs:") { hdfs::same_property } else { s3::same_property };
     for (name, _) in properties.clone() {
         let others = repository.properties.keys().filter(|other| **other != name && same_property(&name, other));
@@ -260,7 +258,8 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     }
     let mut altered = altered(&repository, &properties);
     check_lock(&altered)?;
-    // Without write access or a usable master key, the passphrase is not a new one: it unlocks the repository again.
+    // If the repository is read-only or has no usable master key, the passphrase unlocks it instead of replacing the
+    // old passphrase.
     let sealed_key: Properties =
         repository.properties.clone().into_iter().filter(|(name, _)| name == MASTER_KEY).collect();
     let unlocks =
@@ -286,7 +285,7 @@ pub async fn alter(context: &Context, name: &str, properties: Properties) -> Res
     Ok(warnings)
 }
 
-/// A warning for each accepted property that has no effect, although it was probably meant to have one.
+/// Warnings for properties that are accepted but have no effect, such as misspelt ones.
 fn misspelt(location: &str, properties: &Properties) -> Vec<String> {
     let given = properties.iter().filter(|(_, value)| !value.is_empty());
     if !location.starts_with("hdfs:") {
@@ -297,7 +296,7 @@ fn misspelt(location: &str, properties: &Properties) -> Vec<String> {
     meant.map(|(name, meant)| format!("property {name} has no effect: did you mean {meant}?")).collect()
 }
 
-/// The repository as it will be: an empty value removes a property.
+/// The repository with `changes` applied. An empty value removes a property.
 fn altered(repository: &Repository, changes: &Properties) -> Repository {
     let mut properties = repository.properties.clone();
     properties.extend(changes.clone());
@@ -305,7 +304,7 @@ fn altered(repository: &Repository, changes: &Properties) -> Repository {
     Repository { properties, ..repository.clone() }
 }
 
-/// It must be there already, and take what jobs do.
+/// Checks that the repository exists and still allows the operations that jobs need.
 async fn prove_again(context: &Context, altered: &Repository) -> Result<coffer_repo::Repository> {
     let (store, credential) = context.repositories().connect(altered, Purpose::Statement).await?;
     let (name, lock) = (&altered.remote_name, object_lock(&altered.properties)?);
@@ -328,8 +327,7 @@ async fn unlock(context: &Context, repository: &Repository, credential: &Credent
     open.master_key().map(key_properties).ok_or_else(|| Error::bug("a passphrase opened a plain repository"))
 }
 
-/// DROP REPOSITORY. Backups that were cancelled a moment ago get some time to remove what they wrote; then it is told what
-/// they leave.
+/// DROP REPOSITORY. Waits briefly for cancelled backups to remove their files, then reports any leftovers.
 pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<String>> {
     let Some(repository) = context.meta.view(|state| state.find_repository(name).map(|repository| repository.id))
     else {
@@ -351,7 +349,7 @@ pub async fn drop(context: &Context, name: &str, if_exists: bool) -> Result<Vec<
     Ok(warnings)
 }
 
-/// What cancelled backups have not removed from a repository yet, in words. Jobs that run are for `apply` to refuse.
+/// Describes the files that cancelled backups have not removed yet. Running jobs are checked by `apply`.
 fn left(state: &State, repository: RepositoryId) -> Vec<String> {
     let cleaning = state.jobs().filter(|job| job.repository() == repository && job.is_cleaning_repository());
     let told = cleaning.filter_map(|job| match job {

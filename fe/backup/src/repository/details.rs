@@ -5,7 +5,7 @@ use coffer_repo::{Content, SnapshotInfo, ViewSummary};
 use coffer_stdx::{Error, Result};
 use serde::Serialize;
 
-/// The JSON that operators know, in its order.
+/// The Details JSON of SHOW SNAPSHOT, with the fields in the order that operators expect.
 #[derive(Serialize)]
 struct Details<'a> {
     name: &'a str,
@@ -16,7 +16,7 @@ struct Details<'a> {
     view_list: Vec<ListedView<'a>>,
     odbc_table_list: [(); 0],
     odbc_resource_list: [(); 0],
-    /// Down to the files; ours.
+    /// The file-level listing, a Coffer extension.
     #[serde(skip_serializing_if = "Option::is_none")]
     directory: Option<Directory>,
 }
@@ -43,7 +43,7 @@ pub fn details_json(info: &SnapshotInfo, directory: Option<Directory>) -> Result
     write(info, &tables, &views, directory)
 }
 
-/// Details with these tables, partitions and views only.
+/// The Details JSON, restricted to these tables, partitions and views.
 pub(crate) fn json(info: &SnapshotInfo, tables: &[(String, Vec<String>)], views: &[&ViewSummary]) -> Result<String> {
     write(info, tables, views, None)
 }

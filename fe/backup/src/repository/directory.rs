@@ -1,27 +1,26 @@
-//! The directory structure of a snapshot as SHOW SNAPSHOT details it: every object in the repository, and below each table
-//! its partitions, tablets and files.
+//! The directory listing in the details of SHOW SNAPSHOT: the snapshot's repository objects, and each table's
+//! partitions, tablets and files.
 //!
-//! Files are read from the manifests, so a small snapshot costs a few requests more; of a large one only the objects in
-//! the snapshot's own folder and the partitions are listed, with what was left out.
+//! Files are read from the manifests, which costs a few extra requests. For a large snapshot only the partitions and
+//! the objects in its own folder are listed, with a note on what was omitted.
 
 use coffer_fe_meta::error::Result;
 use coffer_repo::{FileRecord, Repository, SnapshotId, SnapshotInfo, TabletRecord};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Files, tablets and partitions of a snapshot that is listed down to its files; the answer has about 100 bytes for each.
+/// Maximum files, tablets and partitions in a full listing. Each adds about 100 bytes to the result.
 const MAX_LISTED: u64 = 10_000;
 
-/// What SHOW prints.
+/// The listing that SHOW SNAPSHOT prints.
 #[derive(Debug, Serialize)]
 pub struct Directory {
-    /// The folder of the repository below its location.
+    /// The repository's folder, relative to its location.
     root: String,
-    /// Paths below it.
+    /// The objects, with paths relative to `root`.
     objects: Vec<Object>,
-    /// By name.
     tables: Vec<Table>,
-    /// Why their tablets are not listed.
+    /// Why the tablets are not listed, if they are omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<String>,
 }
@@ -29,7 +28,7 @@ pub struct Directory {
 #[derive(Debug, Serialize)]
 struct Object {
     path: String,
-    /// Not known of packs.
+    /// The object's size; unknown for packs.
     #[serde(skip_serializing_if = "Option::is_none")]
     bytes: Option<u64>,
 }
@@ -46,7 +45,7 @@ struct Partition {
     name: String,
     id: u64,
     version: u64,
-    /// Those that took a row; absent when there is too much.
+    /// The tablets that have had rows; `None` if the snapshot is too large to list.
     #[serde(skip_serializing_if = "Option::is_none")]
     tablets: Option<Vec<Tablet>>,
 }
@@ -62,7 +61,6 @@ struct Tablet {
 struct File {
     name: String,
     bytes: u64,
-    /// The object that holds it.
     pack: String,
 }
 
@@ -70,7 +68,7 @@ struct File {
 type Tablets = BTreeMap<u64, Vec<Tablet>>;
 
 impl Directory {
-    /// Of this snapshot.
+    /// Reads the listing of a snapshot.
     pub async fn read(repository: &Repository, id: &SnapshotId, info: &SnapshotInfo) -> Result<Directory> {
         let root = repository.layout().root();
         let below = |path: &str| path.strip_prefix(root).unwrap_or(path).trim_start_matches('/').to_owned();
@@ -101,7 +99,7 @@ impl Directory {
     }
 }
 
-/// What is left out of a large snapshot, in words.
+/// Describes what the listing omits, if the snapshot exceeds [`MAX_LISTED`].
 fn too_much(info: &SnapshotInfo) -> Option<String> {
     let partitions: usize = info.tables.iter().map(|table| table.partitions.len()).sum();
     let (files, tablets) = (info.totals.files, info.totals.tablets);

@@ -1,7 +1,8 @@
 //! Chooses the folder for a CREATE REPOSITORY that gives no `remote_name`.
 //!
-//! A new name attaches to the only repository at the location, which is how a cluster reads another cluster's backups. It
-//! never attaches for writing to a folder that this cluster already maps: DROP SNAPSHOT on one name would delete the other's.
+//! A new name attaches to the only repository at the location, which is how a cluster reads another cluster's backups.
+//! It never attaches for writing to a folder that this cluster already uses under another name, because DROP SNAPSHOT
+//! on one name would delete the other's snapshots.
 
 use super::properties::REMOTE_NAME;
 use super::{overlap, store};
@@ -17,16 +18,17 @@ use tokio::sync::{Mutex, MutexGuard};
 /// How long an existing repository may take to answer before locations are compared as text instead.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Serializes CREATE REPOSITORY per location, so that a concurrent statement does not take a folder that is not yet in the
-/// catalog for another cluster's. The locks are striped so that an unreachable store rarely delays other locations.
+/// Serializes CREATE REPOSITORY per location, so that a concurrent statement does not mistake a folder that is not yet
+/// in the catalog for another cluster's. The locks are striped so that an unreachable store rarely delays other
+/// locations.
 pub(super) async fn lock(location: &str) -> MutexGuard<'static, ()> {
     static LOCKS: [Mutex<()>; 256] = [const { Mutex::const_new(()) }; 256];
     let last_segment = location.trim_end_matches('/').rsplit('/').next();
     LOCKS[BuildHasherDefault::<DefaultHasher>::new().hash_one(last_segment) as usize % LOCKS.len()].lock().await
 }
 
-/// Refuses to create a repository inside the folder of another. One that is already there attaches with a warning, which is
-/// returned. `name` is the `remote_name`, if one was given.
+/// Refuses to create a repository inside another's folder. If it already exists there, returns a warning instead.
+/// `name` is the `remote_name`, if one was given.
 pub(super) async fn check_outside(location: &str, store: &dyn Store, name: Option<&str>) -> Result<Option<String>> {
     let Some(problem) = coffer_repo::places::misplaced(store, location).await? else { return Ok(None) };
     match coffer_repo::repositories_at(store).await?.iter().any(|found| name.is_none_or(|name| name == found)) {
@@ -35,10 +37,10 @@ pub(super) async fn check_outside(location: &str, store: &dyn Store, name: Optio
     }
 }
 
-/// The remote name for `wanted`, whose location `location` reaches.
+/// Chooses the remote name for `wanted`. `location` is the store at its location.
 pub(super) async fn resolve(context: &Context, wanted: &Repository, location: &dyn Store) -> Result<String> {
     let found = coffer_repo::repositories_at(location).await?;
-    // A read-only name cannot create a folder or harm one.
+    // A read-only repository cannot create or damage a folder.
     if wanted.read_only {
         return choose(&wanted.name, &found, &[]);
     }

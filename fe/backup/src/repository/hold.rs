@@ -19,7 +19,7 @@ pub async fn alter_snapshot(context: &Context, statement: &AlterSnapshot) -> Res
     let open = within("the repository", context.open(&repository)).await?;
     let mut found = within("the repository", open.summaries(vec![label.to_owned()])).await?;
     found.retain(|one| timestamp.is_none_or(|wanted| wanted == one.entry.timestamp));
-    // A held snapshot that lost its info can still be released.
+    // A held snapshot whose `__info` is missing can still be released.
     found.retain(|one| one.entry.status != SnapshotStatus::Incomplete || (one.held && !hold));
     if found.is_empty() {
         let at = timestamp.map(|timestamp| format!(" of {timestamp}")).unwrap_or_default();

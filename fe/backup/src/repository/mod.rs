@@ -21,10 +21,10 @@ use coffer_store::Store;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Time for each label beyond that of any statement: listing and reading one take two requests, many at a time.
+/// Extra timeout per label. Each label needs two requests, and many run concurrently.
 const PER_LABEL: Duration = Duration::from_millis(20);
 
-/// The way to a repository's storage, for a statement that somebody waits for.
+/// Connects to a repository's store, with the short timeouts of an interactive statement.
 async fn store(context: &Context, repository: &Repository) -> Result<Arc<dyn Store>> {
     Ok(context.repositories().connect(repository, Purpose::Statement).await?.0)
 }
@@ -36,7 +36,7 @@ pub(crate) fn check_writable(repository: &Repository) -> Result<()> {
     Ok(())
 }
 
-/// Every label. A large repository may take long, in proportion to what it holds; one that does not answer may not.
+/// Lists every label. The timeout grows with the number of labels, so an unresponsive repository still fails quickly.
 pub async fn list_all(
     context: &Context,
     repository: &Repository,

@@ -1,15 +1,15 @@
-//! Whether removing a repository's folder would take something from a repository that this cluster knows. Pure.
+//! Checks whether removing a folder would delete files of a registered repository. No I/O.
 //!
-//! Locations are compared by bucket and path alone, whatever the scheme and the endpoint: two services may be one under two
-//! names, and refusing too much costs a DROP REPOSITORY at most. Jobs hold their repository, so what no repository points
-//! to no job uses.
+//! Locations are compared by bucket and path only, ignoring scheme and endpoint: two endpoints may be the same service,
+//! and a false positive costs at most a DROP REPOSITORY. A repository cannot be dropped while a job uses it, so jobs
+//! need no separate check.
 
 use super::properties::DELETE_IF_EXISTS;
 use coffer_fe_meta::catalog::cluster::Repository;
 use coffer_fe_meta::error::{Error, Result};
 use coffer_repo::layout::Layout;
 
-/// Refuse to remove the folder of `wanted` while one of `known` lies in it, or it in one of them.
+/// Refuses to remove the folder of `wanted` if it contains, or lies inside, the folder of a `known` repository.
 pub(super) fn check<'a>(wanted: &Repository, known: impl IntoIterator<Item = &'a Repository>) -> Result<()> {
     let folder = folder(wanted)?;
     for repository in known {
@@ -26,12 +26,12 @@ pub(super) fn check<'a>(wanted: &Repository, known: impl IntoIterator<Item = &'a
     Ok(())
 }
 
-/// Whether two repositories of this cluster are one, whatever they are called here.
+/// Whether two registered repositories use the same folder, regardless of their names.
 pub(crate) fn is_same(one: &Repository, other: &Repository) -> bool {
     one.id == other.id || matches!((folder(one), folder(other)), (Ok(one), Ok(other)) if one == other)
 }
 
-/// `bucket/prefix/__coffer_repository_name/`.
+/// The repository's folder as `bucket/prefix/__coffer_repository_name/`.
 fn folder(repository: &Repository) -> Result<String> {
     let layout = Layout::new(&repository.remote_name)?;
     let place = repository.location.split_once("://").map_or(repository.location.as_str(), |(_, rest)| rest);

@@ -1,21 +1,21 @@
-//! Properties of repositories and brokers that are ours and not a storage's, and names that brokers of the classic system have
-//! for a storage's. Pure.
+//! Repository and broker properties that Coffer interprets itself, and the Doris and StarRocks broker's aliases for
+//! storage properties. No I/O.
 
 use coffer_fe_meta::catalog::rate::{RateChange, RateLimits};
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Properties;
 
-/// Both directions.
+/// Rate limit for both directions.
 const BOTH: &str = "max_bytes_per_second";
-/// Into the storage; stronger than [`BOTH`].
+/// Upload rate limit; overrides [`BOTH`].
 pub(super) const UPLOAD: &str = "max_upload_bytes_per_second";
-/// Out of the storage; stronger than [`BOTH`].
+/// Download rate limit; overrides [`BOTH`].
 pub(super) const DOWNLOAD: &str = "max_download_bytes_per_second";
-/// The name that a repository has at its location, where another cluster may have given it.
+/// The repository's name at its location, which another cluster may have chosen.
 pub const REMOTE_NAME: &str = "remote_name";
-/// Remove the repository that is at the location before one is created there.
+/// Whether to delete an existing repository at the location before creating the new one.
 pub(super) const DELETE_IF_EXISTS: &str = "delete_if_exists";
-/// What the classic broker calls properties of S3 and of Baidu's storage, and what our processes do.
+/// Pairs of (Doris and StarRocks broker name, Coffer name) for S3 and Baidu BOS properties.
 const OF_CLASSIC_BROKERS: [(&str, &str); 9] = [
     ("fs.s3a.endpoint", "s3.endpoint"),
     ("fs.s3a.endpoint.region", "s3.region"),
@@ -28,14 +28,14 @@ const OF_CLASSIC_BROKERS: [(&str, &str); 9] = [
     ("fs.bos.secret.access.key", "bos_secret_accesskey"),
 ];
 
-/// The limits, and the properties that are left.
+/// Splits the rate limits from the remaining properties.
 pub fn limits(mut properties: Properties) -> Result<(RateChange, Properties)> {
     let mut take = |key: &str| properties.remove(key).map(|text| bytes_per_second(key, &text)).transpose();
     let (both, upload, download) = (take(BOTH)?, take(UPLOAD)?, take(DOWNLOAD)?);
     Ok((RateChange { upload: upload.or(both), download: download.or(both) }, properties))
 }
 
-/// The properties of a storage under the names that processes of every build know.
+/// Replaces property aliases with the canonical names, which every Coffer version understands.
 pub(super) fn translated(location: &str, properties: Properties) -> Result<Properties> {
     let scheme = location.split_once("://").map_or("", |(scheme, _)| scheme);
     if !coffer_store::s3::SCHEMES.contains(&scheme) {
@@ -54,7 +54,7 @@ pub(super) fn translated(location: &str, properties: Properties) -> Result<Prope
     Ok(found)
 }
 
-/// Properties of a broker: limits and nothing else.
+/// Parses a broker's properties, which may only be rate limits.
 pub fn of_broker(properties: Properties) -> Result<RateChange> {
     let (limits, rest) = limits(properties)?;
     match rest.keys().next() {
@@ -65,13 +65,13 @@ pub fn of_broker(properties: Properties) -> Result<RateChange> {
     }
 }
 
-/// Limits as they are written.
+/// Formats rate limits as properties.
 pub fn written(limits: Option<RateLimits>) -> Properties {
     let pairs = limits.map(|limits| [(UPLOAD, limits.upload), (DOWNLOAD, limits.download)]);
     pairs.into_iter().flatten().map(|(key, limit)| (key.to_owned(), limit.to_string())).collect()
 }
 
-/// Take out whether the repository that is at the location is to be removed before one is created there.
+/// Removes `delete_if_exists` from `properties` and returns its value.
 pub(super) fn removal(properties: &mut Properties) -> Result<bool> {
     match properties.remove(DELETE_IF_EXISTS) {
         None => Ok(false),
@@ -81,10 +81,10 @@ pub(super) fn removal(properties: &mut Properties) -> Result<bool> {
     }
 }
 
-/// `1048576`, `512K`, `100M`, `2G` (of 1024); 0 lifts the limit.
+/// Parses a rate such as `1048576`, `512K`, `100M` or `2G` (powers of 1024). 0 means unlimited.
 fn bytes_per_second(key: &str, text: &str) -> Result<u64> {
     let text = text.trim();
-    // As an empty value removes any other property.
+    // An empty value removes the limit, as it does for any other property.
     if text.is_empty() {
         return Ok(0);
     }
@@ -143,7 +143,7 @@ mod tests {
             error.message().contains("s3.secret_key is given twice") && !error.message().contains("hunter"),
             "{error}"
         );
-        // Whatever shows a statement masks what is masked under our names.
+        // An alias of a secret property must be masked too.
         for (classic, ours) in OF_CLASSIC_BROKERS {
             assert_eq!(is_secret_key(classic), is_secret_key(ours), "{classic}");
         }

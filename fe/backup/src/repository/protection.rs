@@ -14,7 +14,8 @@ use std::path::PathBuf;
 
 const KNOWN: [&str; 4] = [PASSPHRASE, KEY_FILE, LOCK_RETENTION, LOCK_MODE];
 
-/// Refuses a misspelt name, which HDFS would ignore and so store plaintext, and any name that an older frontend would misread.
+/// Rejects misspelt property names, which HDFS would ignore, leaving the data unencrypted. Also rejects names that an
+/// older frontend would misread.
 pub(super) fn check_names(state: &State, properties: &Properties) -> Result<()> {
     let is_meant = |name: &&String| is_protection_property(name) || name.to_ascii_lowercase().contains("passphrase");
     for name in properties.keys().filter(is_meant) {
@@ -30,7 +31,7 @@ pub(super) fn check_names(state: &State, properties: &Properties) -> Result<()> 
     Ok(())
 }
 
-/// Takes the passphrase out of `properties`, or reads the key file, whose path stays.
+/// Removes the passphrase from `properties`, or reads the key file. The key file's path stays in `properties`.
 pub(super) async fn take_credential(properties: &mut Properties) -> Result<Credential> {
     match (properties.remove(PASSPHRASE), properties.get(KEY_FILE)) {
         (None, None) => Ok(Credential::None),
@@ -53,7 +54,7 @@ pub(super) async fn take_credential(properties: &mut Properties) -> Result<Crede
     }
 }
 
-/// A warning if the passphrase comes from a key file and is not what an editor shows.
+/// A warning if the key file contains characters that are invisible in an editor.
 pub(super) fn key_file_warning(properties: &Properties, credential: &Credential) -> Option<String> {
     let (path, hazard) = (properties.get(KEY_FILE)?, credential.typing_hazard()?);
     Some(format!(
@@ -62,7 +63,7 @@ pub(super) fn key_file_warning(properties: &Properties, credential: &Credential)
     ))
 }
 
-/// The Object Lock properties must be valid, and of use for this repository.
+/// Checks that the Object Lock properties are valid and that the location supports them.
 pub(super) fn check_lock(repository: &Repository) -> Result<()> {
     let scheme = repository.location.split_once("://").map_or("", |(scheme, _)| scheme);
     if object_lock(&repository.properties)?.is_some() && !coffer_store::s3::SCHEMES.contains(&scheme) {
@@ -74,7 +75,7 @@ pub(super) fn check_lock(repository: &Repository) -> Result<()> {
     Ok(())
 }
 
-/// Replaces the master key by the property that a statement would give.
+/// Replaces the stored master key with a masked passphrase property, for display.
 pub fn hide_master_key(properties: &mut Properties) {
     properties.remove(MASTER_KEY);
     if properties.remove(CIPHER).is_some() && !properties.contains_key(KEY_FILE) {

@@ -1,8 +1,8 @@
 //! Deleting from a repository: DROP SNAPSHOT, expiry by retention, and PRUNE.
 //!
-//! Refused while a job uses one of them, here or through another name of the same location. What a crash leaves is
-//! removed when the statement is given again, see `coffer_repo`. An unfinished backup beside a complete one of its label, which
-//! SHOW SNAPSHOT does not tell of, goes along if it may, and stays if somebody may still be writing it.
+//! A drop is refused while a job uses the snapshot, including through another name for the same location. Repeating the
+//! statement removes whatever a crash left; see `coffer_repo`. An unfinished backup with the same label as a complete
+//! one is hidden from SHOW SNAPSHOT. It is dropped too, unless a job may still be writing it.
 
 use super::check_writable;
 use super::overlap::is_same;
@@ -18,7 +18,7 @@ use coffer_repo::{PruneReport, Remover, SnapshotEntry, SnapshotId, SnapshotStatu
 use coffer_stdx::time::now_ms;
 use std::time::Duration;
 
-/// How long one statement removes before it gives up; the next one goes on.
+/// How long one statement may spend deleting. Repeating the statement continues the work.
 const REMOVE_WITHIN: Duration = Duration::from_secs(1_800);
 
 /// DROP SNAPSHOT. Returns the warnings.
@@ -31,7 +31,7 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     for id in &chosen.meant {
         context.meta.view(|state| free(state, &repository, id))?;
     }
-    // A removal that warns has said why objects are left.
+    // A removal that returns warnings has already explained why objects remain.
     let (mut warnings, mut unexplained) = (Vec::new(), Vec::new());
     let removing = async {
         for id in &chosen.meant {
@@ -94,17 +94,15 @@ fn remover(context: &Context) -> Remover {
     context.meta.view(|state| context.lease_attempts.remover(state, now_ms()))
 }
 
-/// The snapshots that a statement is about.
 #[derive(Debug, Default, PartialEq)]
 struct Chosen {
-    /// Those it names.
     meant: Vec<SnapshotId>,
-    /// Unfinished ones beside them.
+    /// Unfinished backups with the same label.
     unfinished: Vec<SnapshotId>,
 }
 
 impl Chosen {
-    /// Of all with the label. Unfinished ones are meant where there is nothing else.
+    /// Selects among the snapshots of a label. Unfinished ones become the targets if there are no others.
     fn of(all: &[SnapshotEntry], timestamp: Option<&str>) -> Result<Chosen> {
         let mut chosen = Chosen::default();
         for entry in all.iter().filter(|entry| timestamp.is_none_or(|wanted| wanted == entry.timestamp)) {
@@ -119,7 +117,7 @@ impl Chosen {
     }
 }
 
-/// The snapshots that the statement names, in their repository.
+/// Opens the repository and finds the snapshots that the statement names.
 async fn choose(
     context: &Context,
     repository: &Repository,
@@ -147,7 +145,7 @@ async fn remove(
 ) -> Result<Vec<String>> {
     let free = || context.meta.view(|state| free(state, repository, id));
     let removed = open.drop_snapshot(id, &remover(context), &free).await;
-    // It was there a moment ago: somebody else has dropped it meanwhile.
+    // The snapshot was dropped concurrently.
     if removed.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         return Ok(Vec::new());
     }
@@ -156,7 +154,7 @@ async fn remove(
     Ok(warnings)
 }
 
-/// Whether no job reads or writes the snapshot. A finished backup does neither; a cancelled one still removes its files.
+/// Fails if a job reads or writes the snapshot. A finished backup does not; a cancelled one still deletes its files.
 fn free(state: &State, repository: &Repository, id: &SnapshotId) -> Result<()> {
     let same_place =
         |other: RepositoryId| state.repositories.get(&other).is_some_and(|other| is_same(repository, other));

@@ -1,13 +1,12 @@
-//! What a restore does about a backend that is lost: other backends take over its replicas, or the replicas that are left
-//! must do. Pure.
+//! Handles a backend that is lost during a restore: its replicas move to other backends or are abandoned. Pure.
 //!
-//! A backend that left the cluster is lost at once, one that does not answer after `move_after_ms`. Its tablets go to
-//! living backends that do not hold them, those with the least to do first. Where there is none, and once downloads are
-//! over, a replica is given up after [`GIVE_UP_AFTER_MS`], but never the last one: then the job fails and names the
-//! tablet.
+//! A removed backend counts as lost at once, an unresponsive one after `move_after_ms`. Its tablets move to the least
+//! loaded live backends that do not hold them. If there is none, or the downloads have ended, the replica is abandoned
+//! after [`GIVE_UP_AFTER_MS`]. If it is a tablet's last replica, the job fails with an error that names the tablet.
 //!
-//! A backend that lives but alone does not reach the repository (`stalled_backend`) is relieved in the same way. A replica that no other
-//! backend can take is done without, and repaired from the others after the restore; a last one is waited for.
+//! A live backend that cannot reach the repository while others can (`stalled_backend`) is replaced in the same way. A
+//! replica that cannot move is abandoned and repaired from the others after the restore; for a last replica, the job
+//! waits.
 
 use crate::job::action::Action;
 use crate::job::cluster_status::{Facts, GIVE_UP_AFTER_MS, Health};
@@ -20,7 +19,7 @@ use coffer_proto::ids::{BackendId, TabletId};
 use coffer_stdx::Error;
 use std::collections::BTreeMap;
 
-/// A proposal about a lost backend, if there is one to make; when to look again goes to `wake`.
+/// Returns a proposal that replaces a lost backend, if one is due. Adds wake-ups for later checks to `wake`.
 pub(crate) fn replace(
     job: &RestoreJob,
     (memory, placement): (&Memory, &Placement),
@@ -33,7 +32,7 @@ pub(crate) fn replace(
         let (away_ms, cause) = match facts.health(*backend) {
             Health::Up => continue,
             Health::Gone => (u64::MAX, format!("backend {backend} left the cluster")),
-            // Nothing is asked of a backend that gets empty tablets only.
+            // A backend that gets only empty tablets has no tasks.
             Health::Down { .. } if !placement.by_backend.contains_key(backend) => continue,
             Health::Down { for_ms, cause } => (*for_ms, cause.clone()),
         };
@@ -56,7 +55,7 @@ pub(crate) fn replace(
     let downloads = matches!(job.state, RestoreState::Downloading { .. }) && !facts.repository_away;
     let in_vain = |backend: BackendId| downloads && facts.up(backend) && memory.vain.avoids(backend, facts.now_ms);
     let cut_off = placement.by_backend.keys().filter(|backend| in_vain(**backend));
-    // Where all are cut off, some notice it first: replicas must not go to the others, or be left to them.
+    // In a general outage some backends fail first. Do not move replicas to, or rely on, those that may fail next.
     let reaches = |backend: BackendId| facts.up(backend) && !memory.vain.is_in_doubt(backend, facts.now_ms);
     cut_off.copied().find_map(|backend| match take_over(job, placement, facts, (backend, true), reaches) {
         Take::Over(to) => Some(move_replicas(backend, to)),
@@ -65,15 +64,15 @@ pub(crate) fn replace(
 }
 
 enum Take {
-    /// By these.
+    /// Move the tablets to these backends.
     Over(Vec<(TabletId, BackendId)>),
     /// The backend may come back.
     Wait,
-    /// Nobody can hold this tablet.
+    /// No backend can hold this tablet.
     Never(TabletId),
 }
 
-/// `able`: whether a backend has the files, or gets them.
+/// Picks new backends for a lost backend's tablets. `able` returns whether a backend has, or can get, the files.
 fn take_over(
     job: &RestoreJob,
     placement: &Placement,

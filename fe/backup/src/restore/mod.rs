@@ -1,17 +1,18 @@
-//! `plan(job, memory, facts) -> actions` of RESTORE. Pure: no I/O, no clock, no randomness.
+//! The RESTORE planner: `plan(job, memory, facts) -> actions`. Pure: no I/O, clock or randomness.
 //!
 //! PENDING -> SNAPSHOTING -> DOWNLOAD -> DOWNLOADING -> COMMIT -> COMMITTING -> FINISHED, or CANCELLED up to COMMIT.
 //!
-//! One replica of each new tablet downloads it below the job's directory, and the others copy it (DOWNLOADING). When all are
-//! complete, all backends move them into place (COMMIT): they are claimed by the job, and nobody reads them yet. Meanwhile no
-//! load is committed into what gives way, and those that were become visible. Then one
-//! entry switches the catalog (COMMITTING), so a reader sees the old tables or the new ones, never a mix, and what the
-//! catalog names can be read at once. What was replaced has no claim any more and is dropped.
+//! In DOWNLOADING, one replica of each new tablet downloads it into the job's directory and the others copy it. In
+//! COMMIT, backends move the tablets into place; the job claims them, but they are not yet readable. Meanwhile the data
+//! being replaced accepts no commits, and its committed loads become visible. One log entry then switches the catalog
+//! (COMMITTING), so readers see either the old tables or the new ones, which are readable at once. The replaced tablets
+//! lose their claim and are dropped.
 //!
-//! When a disk fails in between, what it had is downloaded again: from COMMIT back to DOWNLOADING.
+//! If a disk fails in between, the job returns from COMMIT to DOWNLOADING and downloads the lost tablets again.
 //!
-//! Which tablets a download task has is a function of the record alone (`placement`), so every leader numbers them alike.
-//! What a lost backend was to hold goes to others (`lost_backend`). A crash before the switch leaves the old data as it was; a new leader asks again for what is not recorded as done.
+//! Download tasks depend only on the job record (`placement`), so all leaders number them alike. A lost backend's
+//! replicas move to others (`lost_backend`). A crash before the switch leaves the old data intact, and the next leader
+//! repeats the tasks that are not recorded as done.
 
 mod lost_backend;
 
@@ -31,12 +32,12 @@ const READER_FAILURES: u32 = 3;
 /// How long purged tablets stay after the job has finished, for queries that began before the switch.
 const PURGE_AFTER_MS: u64 = 60_000;
 
-/// What to do next.
+/// Returns the next actions for a restore job.
 pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     if job.state.is_over() {
         return clean_up(job, memory, facts);
     }
-    // The catalog is switched: there is nothing left that could fail.
+    // The catalog has been switched, so nothing can fail any more.
     if job.state == RestoreState::Committing {
         return advance(job, facts, RestoreStep::Finished);
     }
@@ -67,9 +68,9 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
                 return actions;
             }
             let actions = everywhere(job, (memory, &placement), facts, Key::Activate, RestoreStep::Committing);
-            // Loads that were committed before this state come to their end, so that what they went into can come back.
-            // The wait is bounded: a slower load lacks backends, which may be the reason for the restore. Its partitions then go
-            // to the recycle bin with the load still pending, and the job reports that.
+            // Wait for previously committed loads to become visible, so that the replaced data can be recovered. The
+            // wait is bounded: a slower load is missing backends, which may be the reason for the restore. Its
+            // partitions then go to the recycle bin with the load still pending, and the job reports that.
             let settled_by = by_own_clock(job.times.transfer_finished, facts) + memory.timeouts.settle_ms;
             let switches = matches!(actions.first(), Some(Action::Propose(_)));
             if switches && facts.unsettled > 0 && facts.now_ms < settled_by {
@@ -86,7 +87,7 @@ pub fn plan(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     actions
 }
 
-/// A time in the record if this leader wrote it, or else the time when this leader took the job over.
+/// Returns `at_ms` if this leader recorded it, otherwise the time when this leader took over the job.
 fn by_own_clock(at_ms: u64, facts: &Facts) -> u64 {
     if (facts.began_ms..=facts.now_ms).contains(&at_ms) { at_ms } else { facts.began_ms }
 }
@@ -96,7 +97,7 @@ fn advance(job: &RestoreJob, facts: &Facts, to: RestoreStep) -> Vec<Action> {
     vec![Action::Propose(Command::AdvanceRestore { job: job.id, from, to, now_ms: facts.now_ms })]
 }
 
-/// Run a task on every backend that holds files, then go on. Backends that are away are waited for.
+/// Runs a task on every backend that holds files, then advances the job. Waits for backends that are down.
 fn everywhere(
     job: &RestoreJob,
     (memory, placement): (&Memory, &Placement),
@@ -135,7 +136,7 @@ fn download(job: &RestoreJob, done: &[u32], (memory, placement): (&Memory, &Plac
     for (number, part) in (1..).zip(&placement.parts) {
         let key = Key::Download(number);
         if part.void {
-            // Also one that does not run: nobody is to hear of its error any more.
+            // Also stop a task that is not running, so that its error is no longer shown.
             if memory.tasks.contains_key(&key) {
                 actions.push(Action::Stop(key));
             }
@@ -162,8 +163,8 @@ fn download(job: &RestoreJob, done: &[u32], (memory, placement): (&Memory, &Plac
     if open { actions } else { advance(job, facts, RestoreStep::Commit) }
 }
 
-/// What a backend had downloaded may be gone when it is to be put in force. Its tasks are done once more; they leave alone what
-/// is there. Meanwhile loads are accepted again as in DOWNLOADING.
+/// Repeats the downloads of a backend that lost tablets before activating them. The tasks skip what is still present.
+/// Meanwhile loads are accepted again, as in DOWNLOADING.
 fn download_again(job: &RestoreJob, (memory, placement): (&Memory, &Placement)) -> Option<Vec<Action>> {
     let open = |(number, part): &(u32, &Part)| !part.void && memory.again.contains(number);
     let (open, done): (Vec<_>, Vec<_>) = (1..).zip(&placement.parts).partition(open);
@@ -171,7 +172,8 @@ fn download_again(job: &RestoreJob, (memory, placement): (&Memory, &Placement)) 
     (!open.is_empty()).then(|| vec![Action::Propose(Command::DownloadAgain { job: job.id, done })])
 }
 
-/// After the end: tasks stop and backends let go; activated tablets of a cancelled job have no claim and are dropped.
+/// Cleans up an ended job: stops tasks and releases backends. The activated tablets of a cancelled job no longer belong
+/// to any job or table, so they get dropped.
 fn clean_up(job: &RestoreJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     let mut actions = Vec::new();
     if job.cleaned {

@@ -1,4 +1,4 @@
-//! The plan of RESTORE: every state, every fault.
+//! Tests the RESTORE planner in every state and under every fault.
 
 use super::*;
 use crate::job::cluster_status::{GIVE_UP_AFTER_MS, Health, MOVE_AFTER_MS};
@@ -57,7 +57,7 @@ fn an_existing_table_keeps_its_data_until_the_switch() {
     assert_eq!((world.seen.as_slice(), names(&world)), (&STATES[..], vec!["t".to_owned()]));
 }
 
-/// A load is on its way into the partition with rows of `t`; or it becomes visible.
+/// Adds a pending load to the non-empty partition of `t`, or makes it visible.
 fn load(world: &mut World, visible: bool) {
     let database = world.state.databases.values_mut().next().unwrap();
     let table = database.tables.values_mut().find(|table| table.name == "t").unwrap();
@@ -112,7 +112,7 @@ fn time_under_other_leaders_counts_for_the_timeout() {
     let mut world = World::restore(false);
     world.state.restores.get_mut(&world.job).unwrap().timeout_s = 3_600;
     world.run_until(|world| world.name() == "DOWNLOADING");
-    // Every backend is away, so that the job waits.
+    // Take all backends down so that the job waits.
     world.health.values_mut().for_each(|health| *health = down(1));
     let half = world.now_ms + 1_800_000;
     world.run_until(|world| world.now_ms >= half);
@@ -144,7 +144,6 @@ fn every_task_may_fail_once_and_every_leader_may_go() {
     }
 }
 
-/// So many steps of the plan.
 fn steps(world: &mut World, count: usize) {
     let left = std::cell::Cell::new(count);
     world.run_until(|_| left.replace(left.get().saturating_sub(1)) == 0);
@@ -159,7 +158,7 @@ fn whenever_the_leader_goes_the_old_data_is_whole_or_the_new() {
     plain.run();
     let mut ends = BTreeSet::new();
     for at in 0.. {
-        // What the old leader had sent arrives at once, later or never: its next step, and its cancel, as its clock ran out.
+        // The old leader's last proposal (its next step, or a cancel on timeout) arrives at once, late or never.
         for (late, cancels) in [(0, false), (0, true), (1, false), (1, true), (2, true), (4, true), (9, true)] {
             let mut world = World::restore(true);
             steps(&mut world, at);
@@ -177,7 +176,7 @@ fn whenever_the_leader_goes_the_old_data_is_whole_or_the_new() {
             steps(&mut world, late);
             for action in sent {
                 if let Action::Propose(command) = action {
-                    // Refused where the record moved on.
+                    // Rejected if the job's state has changed since.
                     let _ = coffer_fe_meta::apply::apply(&mut world.state, &command);
                 }
             }
@@ -245,7 +244,7 @@ fn what_a_backend_lost_after_the_download_is_downloaded_again() {
         let again: Vec<_> = world.begun.iter().filter(is_download).skip(downloads).map(|task| task.backend).collect();
         assert!(!again.is_empty() && again.iter().all(|on| *on == backend), "only its own: {again:?}");
     }
-    // A backend that cannot keep anything ends the job at last, and one that is lost meanwhile is done without.
+    // A backend that keeps losing its downloads eventually fails the job; one that goes down meanwhile is dropped.
     let mut world = World::restore(true);
     for _ in 0..crate::job::retry_policy::LOST_TRIES {
         world.run_until(|world| {
@@ -270,7 +269,7 @@ fn down(for_ms: u64) -> Health {
     Health::Down { for_ms, cause: "backend be1:9050 is not alive: refused".to_owned() }
 }
 
-/// Where the replicas of table `u` are.
+/// The replica locations of table `u`.
 fn homes(world: &World) -> Vec<Vec<BackendId>> {
     let tables = world.state.databases.values().flat_map(|db| db.tables.values());
     tables
@@ -333,7 +332,7 @@ fn a_second_loss_moves_what_had_moved_and_finished_downloads_stay_done() {
 fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
     let downloading = || {
         let mut world = World::restore(false);
-        // With a transfer plan it would copy from its peers.
+        // With a transfer plan, the backend would copy from its peers.
         world.state.restores.get_mut(&world.job).unwrap().options.transfer = None;
         world.run_until(|world| world.name() == "DOWNLOADING");
         let backends: Vec<BackendId> = world.health.keys().copied().collect();
@@ -344,14 +343,14 @@ fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
     world.run();
     assert_eq!(world.seen, STATES);
     assert!(homes(&world).iter().all(|replicas| replicas.len() == 2 && !replicas.contains(&backends[0])));
-    // Nobody else could take its replicas: the others must do.
+    // No other backend can take its replicas, so the remaining replicas must suffice.
     let (mut world, _) = downloading();
     world.cut_off.insert(backends[0]);
     world.state.backends.get_mut(&backends[2]).unwrap().decommissioned = true;
     world.run();
     assert_eq!(world.seen, STATES);
     assert!(homes(&world).iter().any(|replicas| replicas == &[backends[1]]), "{:?}", homes(&world));
-    // Unless these are away for a moment.
+    // Its replicas are not dropped while the remaining ones are briefly down.
     let (mut world, _) = downloading();
     world.cut_off.insert(backends[0]);
     world.state.backends.get_mut(&backends[2]).unwrap().decommissioned = true;
@@ -359,7 +358,7 @@ fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
     let until = world.now_ms + 3_600_000;
     world.run_until(|world| world.now_ms > until);
     assert_eq!((world.name(), job(&world).moves.len()), ("DOWNLOADING", 0));
-    // Where all are cut off, none is better than the other, whoever noticed it first.
+    // If all backends are cut off, nothing moves, regardless of which failed first.
     let (mut world, _) = downloading();
     world.cut_off.extend(&backends);
     world.memory.vain.failed(backends[0], &Error::unavailable("refused"), world.now_ms);
@@ -487,7 +486,8 @@ fn a_backend_has_four_downloads_at_a_time() {
     assert_eq!(begun, 4, "of ten parts");
 }
 
-/// Both tablets with files on all three backends; the first is read by the first backend, the second by the second.
+/// Places both non-empty tablets on all three backends. The first backend downloads the first tablet from the
+/// repository, and the second backend the second.
 fn three_replicas() -> (World, Vec<BackendId>) {
     let mut world = World::restore(false);
     let backends: Vec<BackendId> = world.health.keys().copied().collect();
@@ -496,7 +496,7 @@ fn three_replicas() -> (World, Vec<BackendId>) {
     (world, backends)
 }
 
-/// Tablets downloaded and copied by the finished job.
+/// Number of tablets that the finished job downloaded, and number that it copied from peers.
 fn sources(world: &World) -> (u64, u64) {
     assert_eq!(world.seen, STATES);
     let bytes: RestoredBytes = job(world).restored.values().copied().sum();

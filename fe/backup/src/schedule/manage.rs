@@ -57,13 +57,13 @@ pub async fn create(context: &Context, statement: &CreateSchedule) -> Result<Vec
     Ok(warnings)
 }
 
-/// Returns the adopted labels. They count for retention from its next pass.
+/// Adopts unowned snapshots and returns their labels. Retention includes them from its next pass.
 pub async fn adopt(context: &Context, name: &str, like: Option<&str>) -> Result<Vec<String>> {
     let state = context.meta.view(State::clone);
     let schedule = state.find_schedule(name).ok_or_else(|| unknown(name))?;
     let open = within("the repository", context.open(retention_pass::repository_of(&state, schedule)?));
     let listed = retention_pass::list(&open.await?, schedule).await?;
-    // Again, because runs may have finished during the listing.
+    // Read the state again, because runs may have finished during the listing.
     let snapshots = ownership::adoptable(&context.meta.view(State::clone), schedule, &listed, like);
     for batch in snapshots.chunks(MAX_LEDGER_CHANGE) {
         let change = ScheduleChange::Ledger(LedgerChange::Adopt(batch.to_vec()));

@@ -1,5 +1,5 @@
-//! Backup schedules: when to run, what to submit and what to expire. `manage`, `runner` and `retention_pass` have the
-//! effects; the rest is pure. See `docs/design/schedules.md`.
+//! Backup schedules: when to run, what to submit and what to expire. Only `manage`, `runner` and `retention_pass` have
+//! side effects. See `docs/design/schedules.md`.
 
 pub mod manage;
 pub mod ownership;

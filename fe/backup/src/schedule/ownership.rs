@@ -20,8 +20,8 @@ pub(super) fn owns(state: &State, schedule: &Schedule, snapshot: &SnapshotSummar
     }
 }
 
-/// The labels and sequence numbers of the snapshots that a schedule of this name took of its databases, and that it does not own.
-/// Those of other clusters need a `pattern` that matches their label.
+/// The labels and sequence numbers of unowned snapshots of this schedule's databases that were taken by a schedule of
+/// the same name. Snapshots from other clusters need a `pattern` that matches their label.
 pub fn adoptable(state: &State, schedule: &Schedule, listed: &[Listed], pattern: Option<&str>) -> Vec<(String, u64)> {
     let adoptable = |snapshot: &SnapshotSummary| {
         let tag = snapshot.schedule.as_ref().filter(|tag| tag.name == schedule.spec.name)?;
@@ -34,7 +34,7 @@ pub fn adoptable(state: &State, schedule: &Schedule, listed: &[Listed], pattern:
     listed.iter().filter_map(|one| adoptable(one.summary.as_ref()?)).collect()
 }
 
-/// What a listing adds to the ledger, if anything. `state` must be older than the listing.
+/// The ledger change that a repository listing implies, if any. `state` must be older than the listing.
 pub fn after_listing(state: &State, schedule: &Schedule, listed: &[Listed]) -> Option<LedgerChange> {
     let ledger = state.ledger(schedule)?;
     let running = state.backups.values().filter(|job| !job.state.is_over()).map(|job| job.label.as_str());

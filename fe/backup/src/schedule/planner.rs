@@ -6,7 +6,7 @@ use coffer_fe_meta::catalog::schedule::Schedule;
 use coffer_fe_meta::state::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Jobs that one schedule runs or submits at a time.
+/// Maximum jobs that one schedule runs or submits at a time.
 pub const MAX_JOBS_PER_SCHEDULE: usize = 4;
 /// A schedule waits for a clock that is up to this far behind its cursor. Beyond that, the cursor moves back.
 const MAX_CLOCK_SKEW_MS: u64 = 600_000;
@@ -30,9 +30,9 @@ pub struct Task {
 pub enum Step {
     /// Move the cursor to the time of planning.
     Advance {
-        /// The revision that was read.
+        /// The schedule revision that the planner read.
         revision: u64,
-        /// Whether a slot is due.
+        /// Whether a scheduled run time (slot) is due.
         fire: bool,
     },
     /// Submit a queued run.
@@ -44,10 +44,10 @@ pub enum Step {
     },
     /// Run a retention pass.
     Retain {
-        /// The newest pending success. A newer one makes a new task, which has no backoff.
+        /// The sequence number of the newest pending success. A newer one makes a new task, which has no backoff.
         sequence: u64,
     },
-    /// Start the next turn of continuous verification.
+    /// Start the next round of continuous verification.
     Verify,
 }
 
@@ -65,7 +65,7 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// The tasks to start; report each with [`Planner::ended`]. `now_ms` is wall-clock time and `elapsed_ms` is monotonic.
+    /// The tasks to start; report each with [`Planner::ended`]. `now_ms` is wall-clock time; `elapsed_ms` is monotonic.
     pub fn plan(&mut self, state: &State, now_ms: u64, elapsed_ms: u64) -> Vec<Task> {
         self.retries.retain(|task, retry| self.running.contains(task) || elapsed_ms < retry.at_ms + FORGET_RETRY_MS);
         let (mut tasks, mut queued) = (Vec::new(), Vec::new());
@@ -88,7 +88,7 @@ impl Planner {
             }
         }
         tasks.retain(|task| self.is_ready(task, elapsed_ms));
-        // Job ids increase, so the run that was served longest ago goes first.
+        // Job ids increase, so the database whose last job is oldest goes first.
         queued.sort();
         let ready = queued.into_iter().map(|(_, task)| task).filter(|task| self.is_ready(task, elapsed_ms)).collect();
         tasks.extend(self.admit(state, ready));

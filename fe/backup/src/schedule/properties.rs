@@ -9,7 +9,6 @@ use coffer_fe_sql::ast::Properties;
 
 /// The largest `keep_*` or `full_every` count.
 const MAX_COUNT: u64 = 100_000;
-/// The longest property value.
 const MAX_VALUE_BYTES: usize = 64;
 /// A full backup may come 1% early, up to this much, so that start-up jitter does not postpone it by a whole slot.
 const MAX_FULL_EARLY_MS: u64 = 600_000;

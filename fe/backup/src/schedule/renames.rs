@@ -1,10 +1,10 @@
-//! What renaming a database does to its protection. Pure.
+//! Warnings about how renaming a database affects its backup schedules. Pure.
 
 use super::statement::label_part;
 use coffer_fe_meta::state::State;
 
-/// Warnings for a rename from `old` to `new`, given the state before it. A schedule follows its database, which surprises an
-/// operator who swaps in a restored copy.
+/// Warnings for a rename from `old` to `new`, given the state before it. A schedule follows its database to the new
+/// name, which surprises an operator who swaps in a restored copy.
 pub fn warnings(state: &State, old: &str, new: &str) -> Vec<String> {
     let is_covered = |name: &str| {
         state.schedules.values().any(|one| one.spec.database.as_deref().is_none_or(|database| database == name))

@@ -28,7 +28,7 @@ pub enum Period {
     Year,
 }
 
-/// Each rule keeps the newest snapshot in so many periods. An empty policy keeps everything.
+/// Retention rules: each keeps the newest snapshot in each of the last N periods that have one. Empty keeps everything.
 pub type Policy = Vec<(Period, u64)>;
 
 /// A complete snapshot of the schedule.
@@ -90,7 +90,7 @@ pub fn expired(
     let series = &series[newest..];
     let mut keep: Vec<bool> =
         series.iter().map(|one| policy.is_empty() || one.held || one.sequence == success.sequence).collect();
-    // An emptied database keeps its last rows.
+    // Keep the newest intact snapshot with rows, in case the database was emptied.
     if let Some(last) = series.iter().position(|one| one.has_rows && !one.damaged) {
         keep[last] = true;
     }
@@ -100,7 +100,7 @@ pub fn expired(
             if seen.len() as u64 >= count {
                 break;
             }
-            // A damaged snapshot stays as long as an intact one would, but takes no other's place.
+            // A damaged snapshot is kept as long as an intact one would be, but does not displace an intact one.
             let is_first = |key| if one.damaged { !seen.contains(&key) } else { seen.insert(key) };
             *kept |= period_of(one, period, zone).is_none_or(is_first);
         }

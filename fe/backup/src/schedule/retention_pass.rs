@@ -25,7 +25,7 @@ const REPOSITORY: &str = "the repository";
 struct Report {
     /// The first problem.
     error: Option<String>,
-    /// Whether another pass may get further.
+    /// Whether another pass may make more progress.
     retry: bool,
 }
 
@@ -74,7 +74,7 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
     }
     for id in ids {
         check_unchanged(context, schedule).await?;
-        // A lock can last for months, so this waits for the next run and not for a retry.
+        // A lock can last for months, so leave the snapshot to the next run instead of retrying.
         if let Some(lock) = within(REPOSITORY, open.snapshot_lock(&id)).await? {
             tracing::info!(schedule = %schedule.spec.name, snapshot = %id, lock, "keeping an expired snapshot");
             continue;
@@ -88,7 +88,7 @@ async fn pass(context: &Context, state: &State, schedule: &Schedule, report: &mu
             Err(error) => report.add(&error),
         }
     }
-    // Even if nothing expired now: an earlier pass may have stopped before its prune.
+    // Prune even if nothing expired now: an earlier pass may have stopped before its prune.
     let pruned = removal::prune(context, record, false).await?;
     match pruned.problems.first() {
         Some(problem) => Err(Error::corrupt(format!("{problem}; see EXPLAIN PRUNE REPOSITORY {}", record.name))),

@@ -6,7 +6,8 @@ use coffer_fe_meta::catalog::verify::{Share, VerifyMode, VerifySpec, VerifyTarge
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
 
-/// Whether a turn should start. It waits for the other databases of the same run, unless the next run overtakes them.
+/// Whether the next continuous verification job should start. It waits for the run's other databases, unless a full
+/// run's worth of backups has already finished.
 pub(super) fn is_due(state: &State, schedule: &Schedule) -> bool {
     let is_active = |job| state.job(job).is_some_and(JobRef::is_active);
     let is_idle =
@@ -18,13 +19,13 @@ pub(super) fn is_due(state: &State, schedule: &Schedule) -> bool {
         && (rotation.backups >= schedule.targets.len() as u64 || is_idle())
 }
 
-/// The job for the next turn, or `None` if the schedule does not verify.
+/// The spec of the next continuous verification job, or `None` if the schedule does not verify.
 pub fn next_turn(schedule: &Schedule, now_ms: u64, default_timeout_s: u64) -> Option<VerifySpec> {
     let options = Options::parse(&schedule.spec.properties).ok()?;
     let rotation = &schedule.rotation;
     let elapsed_ms = now_ms.abs_diff(rotation.turn_ms.unwrap_or(schedule.created_ms));
     let period_ms = options.verify_every_ms?;
-    // After a whole period without a turn, the packs before the cursor are due again too.
+    // After a whole period without a verification job, the packs before the cursor are due again too.
     let first = if elapsed_ms >= period_ms { 0 } else { rotation.position };
     let last = last_position(first, elapsed_ms, period_ms);
     Some(VerifySpec {
@@ -36,7 +37,8 @@ pub fn next_turn(schedule: &Schedule, now_ms: u64, default_timeout_s: u64) -> Op
     })
 }
 
-/// The share is one in as many turns as fit in the period whole, so that a pass never takes longer than the period.
+/// The last pack position that this job verifies. It covers 1/N of all positions, where N is the number of whole
+/// `elapsed_ms` intervals in the period, so a full pass never exceeds the period.
 fn last_position(first: u64, elapsed_ms: u64, period_ms: u64) -> u64 {
     let turns = (period_ms / elapsed_ms.max(1)).max(1);
     first.saturating_add(u64::MAX / turns)

@@ -1,4 +1,4 @@
-//! The leader's loop for backup schedules. Each planned step is its own task, so a slow repository does not stall the loop.
+//! The leader's loop for backup schedules. Each step is its own task, so a slow repository does not stall the loop.
 
 use super::planner::{Planner, Step, Task};
 use super::retention_pass;
@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Retention passes that run at a time. At most one per schedule waits, in arrival order.
+/// Maximum concurrent retention passes. At most one per schedule waits, in arrival order.
 const MAX_RETENTION_PASSES: usize = 4;
 
 /// Run the schedules whenever this frontend leads, until `shutdown`.
@@ -32,7 +32,7 @@ pub async fn run(context: Context, shutdown: Shutdown) {
     context.meta.while_leading(&shutdown, supervise).await;
 }
 
-/// Returning aborts the tasks in progress.
+/// Plans and runs schedule tasks. Leaving this function aborts the tasks in progress.
 async fn lead(context: &Context) {
     let began = Instant::now();
     let elapsed_ms = || began.elapsed().as_millis() as u64;

@@ -15,7 +15,7 @@ use coffer_repo::ScheduleTag;
 use coffer_repo::layout::timestamp_text;
 use coffer_table::name::is_name_char;
 
-/// How much of the schedule's name and of the database's name a label contains. Labels have at most 128 characters.
+/// Bytes of the schedule name, and of the database name, that go into a label. Labels have at most 128 characters.
 const LABEL_PART_BYTES: usize = 48;
 
 /// The stored form of CRON or EVERY.
@@ -84,7 +84,7 @@ pub(crate) fn request(
     {
         return Ok(None);
     }
-    // Empty snapshots would push out the ones that the operator is about to restore.
+    // Empty snapshots would make retention expire the ones that the operator is about to restore.
     if state.database(database)?.tables.is_empty() && target.success.as_ref().is_some_and(|success| success.had_tables)
     {
         return Err(Error::invalid(
@@ -117,7 +117,7 @@ pub(super) fn label(schedule: &str, database: &str, now_ms: u64, nonce: u32) -> 
     format!("{}{}{date}T{time}Z_{nonce:08x}", label_part(schedule), label_part(database))
 }
 
-/// A name as it appears in a label. All labels of a schedule start with the part for its name, and retention relies on that.
+/// Encodes a name for use in a label. Retention relies on every label of a schedule starting with its encoded name.
 pub fn label_part(name: &str) -> String {
     let fitting = name.char_indices().take_while(|(at, c)| at + c.len_utf8() <= LABEL_PART_BYTES);
     fitting.map(|(_, c)| if is_name_char(c) { c } else { '_' }).chain(['_']).collect()
@@ -154,7 +154,7 @@ pub fn timing_text(timing: &Timing) -> String {
     }
 }
 
-/// `"key" = "value", ...`.
+/// Formats properties as `"key" = "value", ...`.
 pub fn properties_text(properties: &Properties) -> String {
     properties.iter().map(|(key, value)| format!("{} = {}", quoted(key), quoted(value))).collect::<Vec<_>>().join(", ")
 }

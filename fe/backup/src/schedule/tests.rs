@@ -97,7 +97,7 @@ fn proposal(state: &State, task: &Task, now_ms: u64) -> Command {
     command(change, now_ms)
 }
 
-/// Carry out everything that a new leader plans; returns the number of jobs started.
+/// Executes everything that a new leader plans, and returns the number of jobs started.
 fn lead(state: &mut State, now_ms: u64) -> usize {
     let before = state.active_jobs().count();
     while let Some(task) = Planner::default().plan(state, now_ms, 0).first() {
@@ -221,7 +221,7 @@ fn each_slot_runs_once_despite_lost_late_and_repeated_proposals() {
         for slot in 1..=10 {
             let mut jobs = 0;
             for _ in 0..random(&mut rng, 20) {
-                // Each turn has a new leader with a skewed clock.
+                // Each iteration has a new leader with a skewed clock.
                 let now_ms = slot * HOUR - MINUTE + random(&mut rng, 5 * MINUTE);
                 for task in Planner::default().plan(&state, now_ms, 0) {
                     sent.push(proposal(&state, &task, now_ms));

@@ -11,7 +11,6 @@ const DAY_S: u64 = 86_400;
 const SECOND_US: i64 = 1_000_000;
 /// The longest EVERY or `full_every` interval.
 const MAX_INTERVAL_DAYS: u64 = 3_660;
-/// The longest cron expression.
 const MAX_CRON_BYTES: usize = 512;
 
 /// The name of a schedule's time zone.
@@ -48,7 +47,7 @@ fn has_quartz_weekday(text: &str) -> bool {
     text.contains('?') && weekdays.split([',', '-']).any(|day| day.starts_with(|first: char| first.is_ascii_digit()))
 }
 
-/// A step starts again with each cycle of its field, so `*/90` in the minutes would run hourly, not every 90 minutes.
+/// Rejects oversized steps. A step restarts with each cycle of its field, so minute `*/90` would run hourly.
 fn check_steps(text: &str) -> Result<()> {
     // From the last field: day of week, month, day of month, hour, minute, second.
     const CYCLES: [u64; 6] = [7, 12, 31, 24, 60, 60];
@@ -64,7 +63,7 @@ fn check_steps(text: &str) -> Result<()> {
     Ok(())
 }
 
-/// The first slot after the schedule's cursor, in milliseconds since the epoch.
+/// The first scheduled run time after the schedule's cursor, in milliseconds since the epoch.
 pub fn next_slot(schedule: &Schedule) -> Option<u64> {
     slot_after(schedule, schedule.cursor_ms)
 }
@@ -141,7 +140,8 @@ fn next_in_zone(cron: &Cron, zone_name: &str, after: i64) -> Option<i64> {
         next = zone::to_utc_seconds(local.checked_mul(SECOND_US)?, rules)?;
     }
     if (0..24).all(|hour| matches!(cron.pattern.hour_match(hour), Ok(true))) {
-        // Second occurrences count too. They use the offset that applies after the change.
+        // A pattern that matches every hour also fires in the second occurrence of a repeated hour, which uses the
+        // offset that applies after the change.
         let tomorrow = after + DAY_S.cast_signed();
         let offset = to_local(tomorrow, zone_name)? - tomorrow;
         let repeated = next_match(cron, after + offset)?;

@@ -1,11 +1,11 @@
-//! The time that a driver goes by: it begins as the clock of this machine, and then runs evenly whatever happens to that.
+//! The driver's clock: it starts at the wall-clock time and then advances monotonically.
 //!
-//! So a clock that is set forward by a day does not end running jobs, and one that is set back does not make retries wait.
+//! A forward jump of the system clock thus does not time out running jobs, and a backward jump does not delay retries.
 
 use coffer_stdx::time::now_ms;
 use std::time::Instant;
 
-/// A time that only goes on.
+/// A monotonic clock in milliseconds since the epoch.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     began: Instant,
@@ -13,17 +13,14 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// From the machine's clock, now.
     pub(crate) fn start() -> Clock {
         Clock::at(now_ms())
     }
 
-    /// As if the machine's clock said this.
     pub(crate) fn at(base_ms: u64) -> Clock {
         Clock { began: Instant::now(), base_ms }
     }
 
-    /// Milliseconds since 1970 UTC.
     pub(crate) fn now_ms(&self) -> u64 {
         let passed = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.base_ms.saturating_add(passed)

@@ -1,11 +1,10 @@
-//! Drives jobs while this frontend leads: plan, carry out, wait for something to happen, plan again.
+//! Drives jobs while this frontend is the leader: plan, execute, wait for an event, and plan again.
 //!
-//! One tokio task per job that is not cleaned up. It is woken by a change of its record, by the end of one of its tasks,
-//! by a backend that comes or goes, and by the time its plan named; there is no tick. A plan that proposes is followed by
-//! the next plan at once, so a job without data is through all states in the time of six log entries.
+//! Each job has one tokio task until it is cleaned up. It wakes when the job record changes, a task ends, a backend
+//! goes up or down, or the plan's wake-up time arrives; it does not poll. A proposal is followed by the next plan at
+//! once, so a job without data finishes in the time of six log entries.
 //!
-//! Losing the leadership ends all drivers; their tasks are cancelled on the backends, and the next leader starts them
-//! again.
+//! Losing leadership stops all drivers and cancels their tasks on the backends. The next leader restarts them.
 
 use super::failpoint;
 use super::runner::Runner;
@@ -32,12 +31,11 @@ use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Before a plan whose proposal failed is made again.
+/// Delay before replanning after a failed proposal.
 const REPLAN_AFTER: Duration = Duration::from_millis(500);
-/// Before a clean-up that could not be recorded is proposed again.
 const SWEEP_RETRY_MS: u64 = 10_000;
 
-/// Start and stop drivers with leadership, until shutdown.
+/// Starts and stops drivers as leadership changes, until shutdown.
 pub(crate) async fn supervise(context: Context, board: ProgressBoard, shutdown: Shutdown) {
     context.meta.while_leading(&shutdown, || lead(&context, &board, &shutdown)).await;
 }
@@ -52,7 +50,7 @@ async fn lead(context: &Context, board: &ProgressBoard, shutdown: &Shutdown) {
         applied.borrow_and_update();
         let (due, mut next_sweep) = context.meta.view(|state| sweeps(state, now_ms()));
         for job in due {
-            // What is refused now is tried when something happens or time is up again.
+            // A failed proposal is retried on the next event or after a delay.
             if let Err(error) = context.meta.propose(Command::Sweep { job }).await {
                 tracing::warn!(job = job.0, %error, "the repeated cleanup of a cancelled backup failed");
                 next_sweep = Some(now_ms() + SWEEP_RETRY_MS);
@@ -71,7 +69,7 @@ async fn lead(context: &Context, board: &ProgressBoard, shutdown: &Shutdown) {
     }
 }
 
-/// By the machine's clock; for ever without a time.
+/// Sleeps until a wall-clock time, or forever if it is `None`.
 async fn sleep_until(at_ms: Option<u64>) {
     match at_ms {
         Some(at) => tokio::time::sleep(Duration::from_millis(at.saturating_sub(now_ms()))).await,
@@ -88,7 +86,7 @@ fn drive_one(runner: Runner, job: JobId, token: CancellationToken, shutdown: &Sh
     })
 }
 
-/// When the next cancelled backup is due to be cleaned up again, and those that are, by the machine's clock.
+/// The cancelled backups whose sweep is due, and the wall-clock time of the next sweep.
 fn sweeps(state: &State, now_ms: u64) -> (Vec<JobId>, Option<u64>) {
     let planned = state.backups.values().filter(|job| job.cleaned).filter_map(|job| match job.sweep {
         Sweep::At(at) => Some((job.id, at)),
@@ -98,12 +96,11 @@ fn sweeps(state: &State, now_ms: u64) -> (Vec<JobId>, Option<u64>) {
     (due.into_iter().map(|(job, _)| job).collect(), later.into_iter().map(|(_, at)| at).min())
 }
 
-/// Jobs that still need a driver.
 fn open_jobs(state: &State) -> Vec<JobId> {
     state.jobs().filter(|job| !job.is_cleaned()).map(JobRef::id).collect()
 }
 
-/// What of a job's record a plan depends on, short: state, tasks recorded as done, whether it is cleaned up.
+/// A summary of the job record that detects changes relevant to planning: state, finished tasks and cleanup flag.
 type Stamp = (u8, usize, bool);
 
 fn stamp(state: &State, job: JobId) -> Option<Stamp> {
@@ -155,8 +152,8 @@ impl Driver {
         }
     }
 
-    /// Refuse a backup whose description no restore would read, before any of it is made. That goes through all of its
-    /// objects, so it is done once, and beside everything that looks at the catalog.
+    /// Fails a backup whose metadata would be too large to restore, before any work starts. The check visits all
+    /// objects, so it runs once, on a blocking thread and outside the catalog lock.
     async fn check(&mut self) {
         let pending = |job: &&BackupJob| job.state == BackupState::Pending;
         let found = self.runner.context.meta.view(|state| state.backups.get(&self.job).filter(pending).cloned());
@@ -166,7 +163,7 @@ impl Driver {
         self.memory.fatal = checked.map_err(ended).and_then(|size| size).err();
     }
 
-    /// What running transfers have moved, and whether anybody could.
+    /// Records transfer progress and repository outages.
     fn heed(&mut self, facts: &Facts) {
         if facts.repository_away {
             self.memory.repository_away();
@@ -215,14 +212,14 @@ impl Driver {
         .await;
     }
 
-    /// `None` when the job needs no driver any more.
+    /// Plans the next actions; `None` once the job no longer needs a driver.
     fn plan(&self, facts: &Facts) -> Option<(Vec<Action>, Stamp)> {
         self.runner.context.meta.view(|state| {
             let (actions, moved) = match state.job(self.job).filter(|job| !job.is_cleaned())? {
                 JobRef::Backup(job) => {
                     let moved = match &job.state {
                         BackupState::Uploading { parts } => {
-                            // What is stored counts, recorded or not yet.
+                            // Count finished uploads whether or not they are recorded yet.
                             let done = |(number, part): (&u32, &UploadPart)| {
                                 part.done.as_ref().or(self.memory.uploaded.get(number)).map(|done| done.data_bytes)
                             };
@@ -289,7 +286,7 @@ impl Driver {
         }
     }
 
-    /// When to plan again at the latest; `None`: at once.
+    /// Executes the actions. Returns the latest time to plan again, or `None` to plan at once.
     async fn carry_out(&mut self, actions: Vec<Action>, seen: Stamp) -> Option<u64> {
         let mut wake = self.runner.clock.now_ms() + 3_600_000;
         let mut proposed = false;
@@ -300,7 +297,7 @@ impl Driver {
                     note(self.job, &command);
                     let cleaned = matches!(command, Command::JobCleaned { .. });
                     if cleaned || finishes(&command) {
-                        // Whoever sees FINISHED may drop the snapshot at once, from any cluster.
+                        // Release the lease first: once FINISHED is visible, any cluster may drop the snapshot.
                         self.runner.release_lease(self.job).await;
                     }
                     if let Err(error) = self.runner.context.meta.propose(command).await {
@@ -308,7 +305,7 @@ impl Driver {
                         return None;
                     }
                     if cleaned {
-                        // Should it be cleaned up once more, all of that is to be done again.
+                        // A later sweep must repeat all cleanup tasks.
                         self.memory = self.runner.new_memory();
                     }
                 }
@@ -328,13 +325,13 @@ impl Driver {
                 Action::WakeAt(at) => wake = wake.min(at),
             }
         }
-        // What was started is shown at once: the next plan may be as far away as the end of a long transfer.
+        // Publish started tasks now, because the next plan may not come until a long transfer ends.
         self.runner.board.publish(self.job, &self.memory, None);
         (!proposed).then_some(wake)
     }
 
-    /// A step was not taken. When the record moved on, by CANCEL for instance, the next plan sees it; a refusal of the
-    /// record as it was is the end of the job.
+    /// Handles a failed proposal. If the record has changed, for example by CANCEL, the next plan deals with it.
+    /// Otherwise a permanent error fails the job.
     async fn refused(&mut self, error: &Error, seen: Stamp) {
         let moved_on = self.runner.context.meta.view(|state| stamp(state, self.job)) != Some(seen);
         tracing::warn!(job = self.job.0, %error, moved_on, "cannot record a job's state change");
@@ -376,7 +373,7 @@ fn finishes(command: &Command) -> bool {
     )
 }
 
-/// What a job goes through, for the log.
+/// Logs a job's state change.
 fn note(job: JobId, command: &Command) {
     match command {
         Command::AdvanceBackup { from, to, .. } => tracing::info!(job = job.0, %from, to = to.name(), "backup goes on"),
@@ -389,7 +386,7 @@ fn note(job: JobId, command: &Command) {
     }
 }
 
-/// Wait until entries were applied and `differs` holds.
+/// Waits until `differs` returns true after log entries were applied.
 async fn changed(applied: &mut tokio::sync::watch::Receiver<u64>, differs: impl Fn() -> bool) {
     loop {
         if applied.changed().await.is_err() {

@@ -1,19 +1,19 @@
-//! Holds jobs at a state for rehearsals: while a file named after the state (`UPLOADING`) lies in the directory of the option
-//! `job_hold_dir`, a driver does nothing for jobs in that state; with `UPLOADING.begun` it begins the tasks of the state and
-//! then takes no notice of them. So one can see what becomes of a job whose leader is lost just there.
+//! Failpoints that pause jobs in a state, for fail-over tests. While the `job_hold_dir` directory has a file named
+//! after the state (`UPLOADING`), the driver does nothing for jobs in that state. With `UPLOADING.begun` it starts the
+//! state's tasks and then ignores their results.
 
 use std::path::Path;
 use std::time::Duration;
 
-/// Between looks at the file.
+/// Interval between checks for the file.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Hold before anything of the state is done.
+/// File suffix that pauses a job before its state's tasks start.
 pub(crate) const BEFORE: &str = "";
-/// Hold when the tasks of the state have begun.
+/// File suffix that pauses a job after its state's tasks have started.
 pub(crate) const BEGUN: &str = ".begun";
 
-/// Wait while the job's state is held.
+/// Waits while the hold file for the job's state exists.
 pub(crate) async fn wait(dir: &Path, when: &str, state: impl Fn() -> Option<&'static str>) {
     while !dir.as_os_str().is_empty()
         && let Some(name) = state()

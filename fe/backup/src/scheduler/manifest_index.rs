@@ -1,8 +1,8 @@
-//! The manifests of a snapshot that is being restored, by tablet.
+//! An index, by tablet, of the manifests of a snapshot that is being restored.
 //!
-//! A manifest part lists up to four times the tablets of a download task, and several tasks need each part. So the leader reads
-//! the parts once, when the first download starts, and sends each task the records of its tablets. A task reads a part itself
-//! only for records beyond the limits below, or when its peer fails. Another leader reads the parts again.
+//! A manifest part lists up to four times as many tablets as a download task, so several tasks need each part. The
+//! leader reads the parts once, when the first download starts, and sends each task its tablets' records. A task reads
+//! a part itself only for records beyond the limits below, or when its peer fails. A new leader rebuilds the index.
 
 use coffer_fe_meta::catalog::job::RestoreJob;
 use coffer_proto::v1;
@@ -14,26 +14,26 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::OnceCell;
 
-/// Parts read at a time.
+/// Maximum concurrent reads of manifest parts.
 const READS: usize = 4;
-/// Bytes of records that the leader keeps for one job.
+/// Maximum bytes of records that the leader caches per job.
 const KEPT_RECORD_BYTES: usize = 128 << 20;
-/// Bytes of records in one task.
+/// Maximum bytes of records per task.
 const TASK_RECORD_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]
 struct Entry {
     /// The position of the part that lists the tablet.
     part: usize,
-    /// Empty if it is not kept.
+    /// The tablet's encoded manifest record; empty if it is not cached.
     record: Vec<u8>,
 }
 
-/// What the parts of a snapshot list.
+/// The tablets listed in a snapshot's manifest parts.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     tablets: HashMap<u64, Entry>,
-    /// Why a part could not be read. That matters only to the tablets that no other part lists.
+    /// The error from reading a damaged part. It affects only tablets that no other part lists.
     damage: Option<Error>,
 }
 
@@ -43,11 +43,10 @@ pub(crate) struct Contents(Mutex<Arc<OnceCell<Arc<Index>>>>);
 
 impl Contents {
     fn cell(&self) -> Arc<OnceCell<Arc<Index>>> {
-        // Nothing panics while it holds the lock.
+        // Poisoning is harmless: nothing panics under the lock.
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Drops the index.
     pub(crate) fn forget(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
     }
@@ -72,7 +71,7 @@ struct Reader<'a> {
     repository: Repository,
     snapshot: &'a SnapshotId,
     wanted: HashSet<u64>,
-    /// Bytes of records that may still be kept.
+    /// Remaining budget for cached records, in bytes.
     room: AtomicUsize,
 }
 
@@ -91,7 +90,7 @@ impl Reader<'_> {
             }
         }
         if index.damage.is_some() {
-            // Every part is missing from an unmounted file system, and this index is kept.
+            // An unmounted file system looks like missing parts. Rule that out, because the index is cached.
             self.repository.check_there().await?;
         }
         Ok(index)
@@ -112,7 +111,7 @@ impl Reader<'_> {
 }
 
 impl Index {
-    /// Gives a task those of `names` that list its tablets, and the records of the tablets that have no peer.
+    /// Adds to a task the parts in `names` that list its tablets, and the records of tablets that have no peer.
     pub(crate) fn describe(&self, names: &[String], work: &mut v1::DownloadTablets) -> Result<()> {
         let (mut parts, mut room) = (BTreeSet::new(), TASK_RECORD_BYTES);
         for tablet in &mut work.tablets {
@@ -157,7 +156,7 @@ mod tests {
         assert!(index.describe(&names, &mut task(&[9])).unwrap_err().message().contains("tablet 9"));
     }
 
-    /// A repository with a snapshot of this many parts, each with the tablet of its number.
+    /// A repository whose snapshot has `parts` manifest parts; part N lists tablet N.
     async fn repository(snapshot: &SnapshotId, parts: u32) -> (Repository, Vec<String>) {
         let store = Arc::new(coffer_store::memory::MemoryStore::new());
         let (repository, _) = Repository::create(store, "r", 1).await.unwrap();

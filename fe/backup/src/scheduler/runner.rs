@@ -1,7 +1,7 @@
-//! Carries out the tasks of jobs: sends work to backends, writes the metadata of snapshots. Every task may be repeated.
+//! Executes job tasks: sends work to backends and writes snapshot metadata. Every task is idempotent.
 //!
-//! What a task needs to know is read from the replicated state when it starts, so that a retry sees new credentials and
-//! brokers that came back. One that fails for want of the right credentials is such a retry when there are new ones by then.
+//! A task reads its inputs from the replicated state when it starts, so a retry sees new credentials and recovered
+//! brokers. A task that is denied access is retried if the credentials have changed meanwhile.
 
 mod commit;
 mod leasing;
@@ -45,7 +45,7 @@ pub(crate) struct Runner {
     shared: Arc<SharedByTasks>,
 }
 
-/// What the tasks of one job share under one leader.
+/// State shared by the tasks of one job under one leader.
 #[derive(Default)]
 struct SharedByTasks {
     first_handle: OnceLock<Repository>,
@@ -64,7 +64,6 @@ impl Runner {
         Memory { placement: self.shared.restore.placement.share(), timeouts: Timeouts::current(), ..Memory::default() }
     }
 
-    /// Run a task to its end.
     pub(crate) async fn perform(self, job: JobId, task: Task) -> Event {
         let key = task.key;
         let name = key.name_of(job);
@@ -97,7 +96,7 @@ impl Runner {
                 self.send(job, (task.key, backend), id, work).await.map(|_| Fact::Done)
             }
             (Key::Meta, _) => within(self.write_meta(job)).await.map(Fact::Meta),
-            // Locking takes two requests per pack, so only the job's timeout bounds it.
+            // Object Lock takes two requests per pack, so only the job's timeout bounds this task.
             (Key::Info, _) if self.locks(job) => self.write_info(job).await.map(|()| Fact::Done),
             (Key::Info, _) => within(self.write_info(job)).await.map(|_| Fact::Done),
             (Key::Leftovers, _) => within(self.remove_leftovers(job)).await.map(|()| Fact::Done),
@@ -119,7 +118,6 @@ impl Runner {
         self.context.backends.run_with_progress(backend, id, work, report).await
     }
 
-    /// The properties of the job's repository, as they are now.
     fn properties(&self, job: JobId) -> Option<BTreeMap<String, String>> {
         self.context.meta.view(|state| {
             let repository = state.job(job)?.repository();
@@ -144,7 +142,7 @@ impl Runner {
         found.ok_or_else(|| Error::not_found(format!("Repository {id} does not exist")))
     }
 
-    /// How `backend` reaches a repository for a task, and the name of that repository in its paths.
+    /// The storage spec through which `backend` reaches a repository for a task, and the repository's remote name.
     fn storage(
         &self,
         (job, key): (JobId, Key),
@@ -154,9 +152,9 @@ impl Runner {
         let found = self.repository(repository)?;
         self.context.meta.view(|state| {
             let host = state.backends.get(&backend).map_or(self.context.config.host.as_str(), |b| &b.host);
-            // Parts are numbered through all backends.
+            // Part numbers are unique across backends, so they spread tasks over the brokers.
             let spec = self.context.backends.storage(state, &found, (host, u64::from(part_of(key))))?;
-            // Every request to a broker says so, also those of the backend.
+            // Tag every broker request, including the backend's, with the job and task.
             let spec = v1::StorageSpec { job_id: job.0, task_id: key.name_of(job), ..spec };
             Ok((spec, found.remote_name.clone()))
         })
@@ -183,7 +181,7 @@ impl Runner {
         let tablets =
             task.tablets.iter().map(|(tablet, version)| v1::TabletVersion { tablet_id: tablet.0, version: *version });
         let work = Work::MakeSnapshot(v1::MakeSnapshot { job_id: job.0, tablets: tablets.collect() });
-        // Each try has other tablets, hence an id of its own.
+        // Each attempt has different tablets, so it needs its own id.
         let id = format!("snapshot/{job}/{}", self.context.backends.unique());
         match self.send(job, (task.key, backend), id, work).await? {
             Some(Output::Snapshot(made)) => {
@@ -197,7 +195,7 @@ impl Runner {
                 if sizes.is_empty()
                     && let Some(first) = first_made(task, &failures)
                 {
-                    // An older build tells the sums alone.
+                    // An older backend reports only totals.
                     sizes.insert(
                         first,
                         Counts { bytes: made.bytes, files: made.files, rows: made.rows, deleted_rows: 0 },
@@ -242,7 +240,7 @@ impl Runner {
         }
     }
 
-    /// On every living backend that may have the links. What fails, or is away, is released at the end of the job.
+    /// Removes the links on every live backend that may have them. Any that remain are released when the job ends.
     async fn unlink(&self, job: JobId, task: &Task) -> Result<Fact> {
         let wanted: HashSet<TabletId> = task.tablets.iter().map(|(tablet, _)| *tablet).collect();
         let mut holders: BTreeMap<BackendId, Vec<u64>> = BTreeMap::new();

@@ -12,16 +12,16 @@ use coffer_repo::Listed;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Backups per database that are looked for in their repositories.
+/// Maximum backups per database to look up in their repositories.
 const MAX_CANDIDATES: usize = 8;
-/// Tables that one finding names.
+/// Maximum tables named in one finding.
 const MAX_NAMED_TABLES: usize = 5;
 /// Without an active schedule, a backup is overdue at this age.
 const UNSCHEDULED_MAX_AGE_MS: u64 = 36 * 3_600_000;
-/// A scheduled run may always be this late.
+/// Minimum grace period for a late scheduled run.
 const MIN_GRACE_MS: u64 = 60_000;
 
-/// Most urgent first.
+/// A database's protection status, most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Status {
@@ -42,7 +42,7 @@ pub enum Status {
 }
 
 impl Status {
-    /// As SHOW prints it.
+    /// The status as printed by SHOW.
     pub fn name(self) -> &'static str {
         match self {
             Status::Damaged => "DAMAGED",
@@ -59,9 +59,9 @@ impl Status {
 /// A finished backup, which may have been dropped since.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Candidate {
-    /// Milliseconds since the epoch.
+    /// The finish time, in milliseconds since the epoch.
     pub finished_ms: u64,
-    /// Where it went.
+    /// The repository that the backup was written to.
     pub repository: RepositoryId,
     /// The snapshot's label.
     pub label: String,
@@ -72,9 +72,9 @@ pub struct Candidate {
 /// The newest backup that may still exist.
 #[derive(Debug, Clone)]
 pub struct Newest {
-    /// What the cluster recorded.
+    /// The cluster's record of the backup.
     pub backup: Candidate,
-    /// What its repository says, or why that cannot be read.
+    /// The backup's entry in the repository listing, or the error from reading it.
     pub listed: Result<Listed, String>,
 }
 
@@ -181,12 +181,12 @@ fn integrity(state: &State, newest: &Newest) -> Option<(Status, String)> {
     if others > 0 {
         return Some((Status::Warning, format!("Damaged snapshots at the repository's last verification: {others}")));
     }
-    // What a schedule leaves out is judged by `missing_tables`.
+    // `missing_tables` checks the tables that a schedule leaves out.
     listed.summary.as_ref().filter(|summary| summary.partial && summary.schedule.is_none())?;
     Some((Status::Warning, "The newest backup holds only part of the database".to_owned()))
 }
 
-/// The tables with rows of which no partition is in a backup.
+/// Findings for non-empty tables that have no partition in any backup.
 fn missing_tables(state: &State, database: &Database) -> Vec<(Status, String)> {
     // Coffer 0.1.0 recorded no history.
     if history(state, database).next().is_none() {

@@ -1,4 +1,4 @@
-//! How the newest jobs of each database ended, for metrics and the alarms on them. Pure.
+//! The outcome of each database's newest jobs, for metrics and alerts. Pure.
 
 use coffer_fe_meta::catalog::job::{BackupState, RestoreState};
 use coffer_fe_meta::jobs::{JobKind, JobRef};
@@ -6,7 +6,7 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::DbId;
 use std::collections::BTreeMap;
 
-/// The newest jobs of a database that have ended.
+/// The outcome of a database's most recently ended jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LastJobs {
     /// When the newest BACKUP with rows finished, milliseconds since the epoch.
@@ -28,7 +28,7 @@ impl LastJobs {
     }
 }
 
-/// Those of every database that had one, by its name.
+/// The last jobs of every database that had one, by database name.
 pub fn last_jobs(state: &State) -> BTreeMap<String, LastJobs> {
     let mut last: BTreeMap<DbId, LastJobs> = BTreeMap::new();
     // Failed jobs push successful ones out of the job list, but not out of the history.
@@ -68,7 +68,7 @@ mod tests {
         let well = LastJobs { backed_up_ms: Some(finished), backup_cancelled: Some(false), restore_cancelled: None };
         assert_eq!(last_jobs(&world.state), BTreeMap::from([("d".to_owned(), well.clone())]));
 
-        // One without rows is no backup of them, and one that was cancelled leaves the older one.
+        // A metadata-only or cancelled backup does not advance `backed_up_ms`.
         let mut job = world.state.backups[&world.job].clone();
         (job.id.0, job.metadata_only, job.times.finished) = (job.id.0 + 1, true, finished + 1);
         world.state.backups.insert(job.id, job.clone());

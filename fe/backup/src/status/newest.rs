@@ -10,11 +10,11 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A repository that takes longer, plus [`PER_LABEL`], is reported as unreadable.
+/// A repository is reported as unreadable after this time plus [`PER_LABEL`] for each label.
 const REPOSITORY_TIMEOUT: Duration = Duration::from_secs(5);
 const PER_LABEL: Duration = Duration::from_millis(20);
 
-/// Looks for each database's newest backup, then for the next older one of those that were dropped, and so on.
+/// Finds each database's newest backup that still exists, falling back to older ones round by round.
 pub async fn find_newest(context: &Context, state: &State) -> BTreeMap<DbId, Newest> {
     let mut open: BTreeMap<DbId, _> =
         state.databases.values().map(|db| (db.id, coverage::candidates(state, db).into_iter())).collect();

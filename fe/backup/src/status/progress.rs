@@ -1,7 +1,7 @@
-//! How running jobs get on, for SHOW: in memory of the leader, never replicated.
+//! Progress of running jobs, for SHOW. Kept in the leader's memory and never replicated.
 //!
-//! The driver of a job puts in its tasks after every plan; bytes and files arrive in between from the backends. Rates are
-//! of the last seconds that this leader saw, see [`rate`](crate::status::rate).
+//! A job's driver publishes its tasks after every plan; backends report bytes and files in between. Rates cover the
+//! last few seconds under this leader; see [`rate`](crate::status::rate).
 
 use crate::job::action::Key;
 use crate::job::runtime_state::Memory;
@@ -12,42 +12,42 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// One task as SHOW prints it.
+/// A task's progress, as printed by SHOW.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskProgress {
-    /// Where it runs.
+    /// The backend that runs the task.
     pub backend: Option<BackendId>,
-    /// Whether it runs now.
+    /// Whether the task is running.
     pub running: bool,
-    /// The last error, until it succeeds.
+    /// The task's last error; cleared on success.
     pub error: Option<String>,
-    /// How far it is.
+    /// The task's last reported progress.
     pub progress: Progress,
-    /// Tablets it has.
+    /// Number of tablets in the task.
     pub tablets: usize,
 }
 
-/// One job as SHOW prints it.
+/// A job's progress, as printed by SHOW.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct JobProgress {
-    /// Tasks that run or failed.
+    /// Running and failed tasks.
     pub tasks: BTreeMap<Key, TaskProgress>,
-    /// Bytes of finished downloads or checks this leader heard of.
+    /// Bytes of the finished downloads or checks reported to this leader.
     pub downloaded: u64,
     /// Files linked so far.
     pub files: u64,
     /// Bytes linked so far.
     pub bytes: u64,
-    /// Bytes moved by tasks that run.
+    /// Bytes transferred by running tasks.
     pub moving: u64,
-    /// Bytes per second in the last seconds; `None` while nothing moves.
+    /// The recent transfer rate; `None` while nothing is transferred.
     pub bytes_per_second: Option<f64>,
-    /// Replicas that were passed over, in words.
+    /// Messages about skipped replicas.
     pub passed_over: Vec<String>,
 }
 
 impl JobProgress {
-    /// An error that a task has got over since is no longer told; that nothing moves is, before any task gives up.
+    /// Clears the errors of tasks that progress again, and reports a stalled transfer before any task fails.
     fn judge(&mut self, since_beginning: Duration) {
         for task in self.tasks.values_mut().filter(|task| task.running && task.progress.bytes_done > 0) {
             task.error = None;
@@ -65,12 +65,11 @@ impl JobProgress {
         }
     }
 
-    /// Bytes moved by tasks that run.
     fn moving_bytes(&self) -> u64 {
         self.tasks.values().map(|task| task.progress.bytes_done).sum()
     }
 
-    /// Files moved by tasks that run.
+    /// Files transferred by running tasks.
     pub fn moving_files(&self) -> u64 {
         self.tasks.values().map(|task| task.progress.files_done).sum()
     }
@@ -82,17 +81,17 @@ struct Board {
     transfer: Option<Transfer>,
 }
 
-/// What this leader saw of the bytes of a job.
+/// A job's transfer statistics under this leader.
 #[derive(Debug)]
 struct Transfer {
     began: Instant,
-    /// Bytes of tasks that are done.
+    /// Bytes transferred by finished tasks.
     moved: u64,
     rate: Rate,
 }
 
 impl Board {
-    /// Note how far the bytes are now.
+    /// Adds a rate sample if one is due.
     fn measure(&mut self) {
         let Some(transfer) = &mut self.transfer else { return };
         let at = transfer.began.elapsed();
@@ -102,7 +101,7 @@ impl Board {
     }
 }
 
-/// All jobs that this leader drives.
+/// The progress of all jobs that this leader drives.
 #[derive(Debug, Clone, Default)]
 pub struct ProgressBoard {
     jobs: Arc<Mutex<BTreeMap<JobId, Board>>>,
@@ -110,11 +109,11 @@ pub struct ProgressBoard {
 
 impl ProgressBoard {
     fn jobs(&self) -> MutexGuard<'_, BTreeMap<JobId, Board>> {
-        // Nothing panics while it holds the lock with an entry half changed.
+        // Poisoning is harmless: no panic can leave an entry half updated.
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How a job gets on; `None` when it does not run here.
+    /// A job's progress; `None` if this frontend is not running it.
     pub fn job(&self, job: JobId) -> Option<JobProgress> {
         let jobs = self.jobs();
         let board = jobs.get(&job)?;
@@ -127,7 +126,7 @@ impl ProgressBoard {
         Some(shown)
     }
 
-    /// Take in what the driver remembers. `moved`: bytes recorded as moved, once the transfer has begun.
+    /// Updates a job from its driver's state. `moved` is the recorded byte count; `None` until the transfer begins.
     pub fn publish(&self, job: JobId, memory: &Memory, moved: Option<u64>) {
         let mut jobs = self.jobs();
         let board = jobs.entry(job).or_default();
@@ -154,7 +153,7 @@ impl ProgressBoard {
         }
     }
 
-    /// A backend says how far a task is.
+    /// Records a backend's progress report for a task.
     pub fn report(&self, job: JobId, key: Key, progress: &Progress) {
         let mut jobs = self.jobs();
         let Some(board) = jobs.get_mut(&job) else { return };
@@ -164,13 +163,13 @@ impl ProgressBoard {
         }
     }
 
-    /// Files that a running task has moved so far.
+    /// Files that a running task has transferred so far.
     pub fn files_done(&self, job: JobId, key: Key) -> u64 {
         let jobs = self.jobs();
         jobs.get(&job).and_then(|board| board.shown.tasks.get(&key)).map_or(0, |task| task.progress.files_done)
     }
 
-    /// The job does not run here any more.
+    /// Removes a job that this frontend no longer runs.
     pub fn forget(&self, job: JobId) {
         self.jobs().remove(&job);
     }

@@ -1,17 +1,16 @@
-//! How fast bytes moved in the last seconds, from a few samples of a count. Pure.
+//! A sliding-window transfer rate, from samples of a byte counter. Pure.
 //!
-//! An average since the start would say for hours that a transfer is fast that has stopped, and that one is slow whose
-//! storage was away for a while.
+//! An average since the start would show a stopped transfer as fast for hours, and a recovered one as slow.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How far back a rate looks. Small packs count when they are stored, so that less would jump.
+/// Length of the sliding window. Small packs count only once stored, so a shorter window would be jumpy.
 pub(crate) const WINDOW: Duration = Duration::from_secs(15);
-/// From one sample to the next at least; so there are never more than some thirty.
+/// Minimum interval between samples, which limits them to about thirty.
 const STEP: Duration = Duration::from_millis(500);
 
-/// Samples of the last seconds: when, since the beginning, and how many bytes were moved then.
+/// Recent samples: the time since the start, and the bytes transferred by then.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Rate {
     samples: VecDeque<(Duration, u64)>,
@@ -23,10 +22,10 @@ impl Rate {
         self.samples.back().is_none_or(|(last, _)| at.saturating_sub(*last) >= STEP)
     }
 
-    /// So many bytes were moved at this time. Of the samples out of the window the youngest stays.
+    /// Adds a sample. Of the samples older than the window, only the newest is kept.
     pub(crate) fn note(&mut self, at: Duration, bytes: u64) {
         if self.samples.back().is_some_and(|(_, before)| bytes < *before) {
-            // A task began anew: what it had moved is no measure any more.
+            // A task restarted; discard the samples.
             self.samples.clear();
         }
         self.samples.push_back((at, bytes));
@@ -36,7 +35,7 @@ impl Rate {
         }
     }
 
-    /// Bytes per second over the window that ends now, with so many bytes moved; `None` when none moved.
+    /// Bytes per second over the window ending at `now`, given the current total; `None` without progress.
     pub(crate) fn per_second(&self, now: Duration, bytes: u64) -> Option<f64> {
         let start = now.saturating_sub(WINDOW);
         let outside = self.samples.iter().rev().find(|(at, _)| *at <= start);
@@ -78,12 +77,12 @@ mod tests {
         }
         assert_eq!(rate.per_second(at(100), 100_000), Some(1_000.0));
         assert!(rate.samples.len() <= 17, "{}", rate.samples.len());
-        // It stops.
+        // The transfer stalls.
         for second in 101..=115 {
             rate.note(at(second), 100_000);
         }
         assert_eq!(rate.per_second(at(115), 100_000), None);
-        // And goes on three times as fast.
+        // The transfer resumes at three times the rate.
         for second in 116..=130 {
             rate.note(at(second), 100_000 + 3_000 * (second - 115));
         }

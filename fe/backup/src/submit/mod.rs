@@ -9,7 +9,7 @@ use coffer_fe_meta::error::Result;
 use coffer_fe_meta::feature_version;
 use coffer_fe_meta::state::State;
 
-/// What other systems call a backup that never leaves the backends.
+/// Doris' repository name for a backup that stays on the backends.
 const KEEP_ON_LOCAL: &str = "__keep_on_local__";
 
 /// Applies a command to a copy of the catalog, and fails as proposing it would.

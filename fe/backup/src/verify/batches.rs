@@ -1,12 +1,12 @@
 //! Splits a list of packs into tasks.
 
-/// A task is repeated whole after a failure, so it stays small.
+/// Maximum bytes per task. Kept small because a failed task is repeated in full.
 const MAX_BYTES: u64 = 1 << 30;
 const MAX_PACKS: usize = 1_000;
 /// The blob lists of a task must fit in one message. A single pack always does.
 const MAX_BLOBS: usize = 32_000;
 
-/// Consecutive runs of `packs`, at least `wanted` of them if there are that many packs. `size` gives bytes and blobs.
+/// Splits `packs` into consecutive batches: at least `wanted`, given enough packs. `size` returns (bytes, blobs).
 pub(crate) fn split<T>(packs: Vec<T>, wanted: usize, size: impl Fn(&T) -> (u64, usize)) -> Vec<Vec<T>> {
     let max_packs = (packs.len() / wanted.max(1)).clamp(1, MAX_PACKS);
     let (mut batches, mut bytes, mut blobs) = (Vec::<Vec<T>>::new(), 0, 0);

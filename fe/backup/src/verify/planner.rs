@@ -1,4 +1,4 @@
-//! What a verification does next: list packs, have backends check them, and conclude.
+//! The verification planner: list packs, have backends check them, and conclude.
 
 use crate::job::action::{Action, Key, Task};
 use crate::job::cluster_status::Facts;
@@ -51,7 +51,6 @@ pub fn plan(job: &VerifyJob, memory: &Memory, facts: &Facts) -> Vec<Action> {
     actions
 }
 
-/// The checkpoint to write now, if one is due.
 fn checkpoint(job: &VerifyJob, listing: &Listing, memory: &Memory) -> Option<Checkpoint> {
     let Some(known) = &job.checkpoint else {
         let (total_bytes, committed_ms) = (listing.total_bytes, listing.committed_ms);

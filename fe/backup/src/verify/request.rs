@@ -1,4 +1,4 @@
-//! From a statement to a job's spec, and from the spec to what the repository checks.
+//! Converts a VERIFY or REPAIR statement to a job spec, and a spec to a repository check request.
 
 use crate::schedule::statement::label_part;
 use crate::submit::backup::properties::{lower_keys, none_left, timeout};

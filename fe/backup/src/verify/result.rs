@@ -1,11 +1,11 @@
-//! Cuts a verification's report down to what the job record holds.
+//! Truncates a verification's report to fit the job record.
 
 use coffer_fe_meta::catalog::verify::{DamagedObject, VerifyResult};
 use coffer_repo::verify::{Finding, Report};
 
-/// Text in the descriptions of all damaged objects.
+/// Maximum total text in the descriptions of damaged objects.
 const MAX_TEXT_BYTES: usize = 256 << 10;
-/// Snapshots, and partitions, named per object.
+/// Maximum snapshots, and maximum partitions, named per object.
 const MAX_NAMES: usize = 200;
 
 pub(crate) fn of(report: Report, repaired_packs: u64) -> VerifyResult {

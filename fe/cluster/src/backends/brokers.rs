@@ -1,4 +1,4 @@
-//! What pings say about brokers: one failed ping makes a broker dead, one good one alive; the text of the failure stays
+//! Broker status from pings. One failed ping marks a broker dead and one success marks it alive. The error text is kept
 //! for SHOW BROKER.
 
 use super::hosts::Hosts;
@@ -10,64 +10,66 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// A broker that takes longer is dead.
+/// A broker that takes longer to answer a ping counts as dead.
 pub(super) const PING_WITHIN: Duration = Duration::from_secs(3);
 
-/// What SHOW BROKER prints.
+/// A broker's status, as printed by SHOW BROKER.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BrokerStatus {
     /// Whether the last ping was answered.
     pub alive: bool,
-    /// When its process started, milliseconds since the epoch; 0 when it never answered.
+    /// The process start time, in milliseconds since the epoch; 0 if the broker never answered.
     pub last_start_ms: u64,
-    /// When it last answered, likewise.
+    /// The time of the last answer, in milliseconds since the epoch; 0 if there was none.
     pub last_update_ms: u64,
-    /// Why the last ping failed; empty when it did not.
+    /// The last ping's error; empty if it succeeded.
     pub error: String,
-    /// Its version.
+    /// The broker's software version.
     pub version: String,
-    /// Bytes of its budget in use, and all of it.
+    /// The used and total bytes of the broker's memory budget.
     pub memory: (u64, u64),
     /// Requests being served.
     pub running: u32,
     /// Requests that wait for memory.
     pub waiting: u32,
-    /// How far its clock is ahead of ours for certain, milliseconds, negative when behind; `None` where it does not tell.
+    /// A lower bound on the broker's clock skew in milliseconds: positive if ahead, negative if behind. `None` if not
+    /// reported.
     pub clock_ahead_ms: Option<i64>,
-    /// Limits of repositories that it has something to do under: into the storage, out of it.
+    /// By rate limit key, whether the broker has active (uploads, downloads).
     pub in_use: BTreeMap<String, (bool, bool)>,
 }
 
-/// A clock that showed `told` at some time within the limit of a ping before `heard`.
+/// The minimum clock skew, given that the broker's clock read `told` at some time within the ping timeout before the
+/// local time `heard`.
 fn ahead_ms(told: u64, heard: u64) -> Option<i64> {
     let asked = heard.saturating_sub(PING_WITHIN.as_millis() as u64);
     let (certain, sign) = if told > heard { (told - heard, 1) } else { (asked.saturating_sub(told), -1) };
     (told > 0).then(|| i64::try_from(certain).unwrap_or(i64::MAX) * sign)
 }
 
-/// Group and address.
+/// A broker's group name and address.
 pub(super) type Name = (String, String);
 
 /// All brokers this frontend pings, by group and address.
 #[derive(Debug, Default)]
 pub struct Brokers {
     known: Mutex<BTreeMap<Name, BrokerStatus>>,
-    /// Which machines they and others are on.
+    /// Resolves which machine each broker and backend is on.
     pub(super) hosts: Arc<Hosts>,
 }
 
 impl Brokers {
     fn known(&self) -> MutexGuard<'_, BTreeMap<Name, BrokerStatus>> {
-        // Nothing panics while it holds the lock with an entry half changed.
+        // Poisoning is harmless: no panic can leave an entry half updated.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How a broker answers; `None` while it was never tried.
+    /// A broker's status; `None` before its first ping.
     pub fn status(&self, name: &str, address: &str) -> Option<BrokerStatus> {
         self.known().get(&(name.to_owned(), address.to_owned())).cloned()
     }
 
-    /// Take in the answer to a ping. True when it came or went.
+    /// Records a ping result. Returns true if the broker went up or down.
     pub fn pinged(&self, name: &str, address: &str, answer: Result<PingReply>) -> bool {
         let mut known = self.known();
         let broker = known.entry((name.to_owned(), address.to_owned())).or_default();
@@ -103,8 +105,7 @@ impl Brokers {
         was != broker.alive
     }
 
-    /// Who has something to do under a limit, of the brokers of a name that are alive and the one at `address`, which
-    /// asks: into the storage, and out of it.
+    /// Counts the (upload, download) activity under a rate limit among a group's live brokers and the one at `address`.
     pub(super) fn work(&self, name: &str, address: &str, key: &str) -> (Work, Work) {
         let first = (name.to_owned(), String::new());
         let known = self.known();
@@ -122,7 +123,7 @@ impl Brokers {
         (Work { asker: uploads, ..up }, Work { asker: downloads, ..down })
     }
 
-    /// Brokers of a name that are alive.
+    /// The number of live brokers in a group.
     pub fn alive(&self, name: &str) -> u64 {
         let first = (name.to_owned(), String::new());
         let of_name = self.known();
@@ -130,7 +131,7 @@ impl Brokers {
         of_name.filter(|(_, status)| status.alive).count() as u64
     }
 
-    /// The catalog has it no more.
+    /// Forgets a broker that was removed from the catalog.
     pub(super) fn remove(&self, name: &Name) {
         self.known().remove(name);
     }
@@ -192,7 +193,7 @@ mod tests {
         let work = |all, at_work, asker| Work { all, at_work, asker };
         assert_eq!(brokers.work("b", "busy:1", "k"), (work(3, 1, true), work(3, 1, false)));
         assert_eq!(brokers.work("b", "reads:1", "k"), (work(3, 1, false), work(3, 1, true)));
-        // One that was not pinged yet counts as idle.
+        // A broker that has not been pinged yet counts as idle.
         assert_eq!(brokers.work("b", "new:1", "k"), (work(4, 1, false), work(4, 1, false)));
         assert_eq!(brokers.work("x", "new:1", "k"), (work(1, 0, false), work(1, 0, false)));
     }

@@ -1,8 +1,7 @@
-//! Which tablets and jobs the replicated state still needs on backends. Pure.
+//! Determines which tablets and jobs the replicated state still needs on backends. Pure.
 //!
-//! A tablet is claimed by the catalog, by a backup (its pinned versions must stay readable, also after DROP TABLE), or by
-//! a restore that is not over. A tablet that nobody claims and whose id was given out by this state is garbage; an id that
-//! this state never gave out is left alone.
+//! A tablet is claimed by the catalog, by a backup (whose pinned versions must stay readable even after DROP TABLE), or
+//! by a running restore. An unclaimed tablet is garbage if this state allocated its id; otherwise it is left alone.
 
 use coffer_fe_meta::jobs::JobRef;
 use coffer_fe_meta::state::State;
@@ -17,18 +16,18 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// What `state` claims.
+    /// Collects the tablets that `state` claims.
     pub fn of(state: &State) -> Claims {
         Claims { next_id: state.next_id, tablets: state.claimed_tablets() }
     }
 
-    /// Which of these nobody claims.
+    /// The tablets in `held` that are garbage.
     pub fn garbage(&self, held: impl IntoIterator<Item = TabletId>) -> Vec<TabletId> {
         held.into_iter().filter(|tablet| tablet.0 < self.next_id && !self.tablets.contains(tablet)).collect()
     }
 }
 
-/// Which of the jobs that a backend holds something for are over or forgotten.
+/// The jobs in `held` that have ended or are no longer recorded.
 pub fn stale_jobs(state: &State, held: &[JobId]) -> Vec<JobId> {
     let runs = |job: &JobId| state.job(*job).is_some_and(JobRef::is_active);
     held.iter().filter(|job| job.0 < state.next_id && !runs(job)).copied().collect()

@@ -1,11 +1,10 @@
-//! One `Agent.Control` stream to every backend of the catalog, while this frontend leads.
+//! The leader's `Agent.Control` stream to each backend in the catalog.
 //!
-//! The supervisor follows leadership and the catalog: it opens a link for each backend, closes the links of backends that
-//! left, and closes all when leadership ends; then every task on its way fails with `NotLeader`. A link first waits for the
-//! backend's [admission](super::recovery). It says Hello with
-//! the addresses of all backends and this one's shares of limits (again whenever they change), waits for Registered, and
-//! then moves messages both ways. It gives up when nothing was heard for `heartbeat_timeout_ms` and dials again after a delay that doubles up to two
-//! seconds. A backend that was just added is dialled at once.
+//! The supervisor opens a link per backend, closes those of removed backends, and closes all when leadership ends,
+//! which fails pending tasks with `NotLeader`. A link first waits for the backend's [admission](super::recovery). It
+//! sends Hello with all backend addresses and this backend's rate limits (again whenever they change), waits for
+//! Registered, and then relays messages both ways. After `heartbeat_timeout_ms` of silence it reconnects, with
+//! exponential backoff up to two seconds. A newly added backend is connected at once.
 
 use super::hub::{Event, Hub};
 use super::recovery::Admission;
@@ -29,18 +28,17 @@ use tonic::Streaming;
 
 /// How long a backend has to answer Hello.
 const REGISTER_WITHIN: Duration = Duration::from_secs(5);
-/// Messages on their way down one stream.
+/// Capacity of a stream's outgoing message queue.
 const DOWN_MESSAGES: usize = 64;
-/// Delays between tries to reach a backend.
 const REDIAL: Policy = Policy { attempts: u32::MAX, first_ms: 100, max_ms: 2_000 };
 
-/// What Hellos are made of.
+/// The data from which each link builds its Hello.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Common {
     cluster_id: String,
     term: u64,
     backends: Vec<v1::BackendAddress>,
-    /// How fast each backend may reach repositories without a broker.
+    /// Each backend's rate limits for repositories without a broker.
     limits: BTreeMap<BackendId, Vec<v1::RateLimit>>,
 }
 
@@ -53,7 +51,7 @@ struct Links {
     leadership: Leadership,
 }
 
-/// Follow leadership and the catalog until shutdown.
+/// Keeps the links in step with leadership and the catalog, until shutdown.
 pub(super) async fn supervise(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
     let mut applied = meta.applied();
     let mut leadership = meta.leadership();
@@ -100,7 +98,7 @@ impl Links {
         self.hub.registry.clear();
     }
 
-    /// Open and close links as the catalog says; tell all about addresses when backends came or went (`moved`).
+    /// Opens and closes links to match the catalog. Resends the addresses if a backend went up or down (`moved`).
     fn follow(&mut self, meta: &Meta, moved: bool) {
         let open = &self.open;
         let (cluster_id, added, gone, limits) = meta.view(|state| {
@@ -157,7 +155,6 @@ impl Links {
     }
 }
 
-/// The stream to one backend.
 struct Link {
     id: BackendId,
     address: String,
@@ -176,7 +173,7 @@ impl Link {
             failures = if registered { 0 } else { failures + 1 };
             if registered {
                 tracing::warn!(backend = %self.id, address = %self.address, %error, "lost a backend");
-                // Nobody listening is fine.
+                // Having no subscribers is fine.
                 let _ = self.hub.events.send(Event::Down { backend: self.id });
             } else {
                 tracing::debug!(backend = %self.id, address = %self.address, %error, "cannot reach a backend");
@@ -205,13 +202,13 @@ impl Link {
         (v1::LeaderMessage { kind: Some(leader_message::Kind::Hello(hello)) }, common.term)
     }
 
-    /// Dial, register, and move messages until something breaks.
+    /// Connects, registers, and relays messages until an error occurs.
     async fn session(&mut self, registered: &mut bool) -> Result<std::convert::Infallible> {
         let term = self.common.borrow().term;
         self.admission.admit(&self.meta, self.id, &self.address, term).await?;
         let (down, receiver) = mpsc::channel(DOWN_MESSAGES);
         let (hello, term) = self.hello();
-        // The receiver is right here.
+        // Cannot fail, because the receiver is still in scope.
         let _ = down.send(hello).await;
         let mut client = AgentClient::new(channel::connect(&self.address)?)
             .max_decoding_message_size(channel::MAX_MESSAGE_BYTES)
@@ -244,7 +241,7 @@ impl Link {
         self.hub.registry.up(self.id, said);
         self.hub.registry.jobs_held(self.id, &said.jobs);
         let staged = said.staged_transactions.iter().copied().map(TransactionId).collect();
-        // Nobody listening is fine.
+        // Having no subscribers is fine.
         let _ = self.hub.events.send(Event::Up { backend: self.id, staged });
     }
 
@@ -257,7 +254,7 @@ impl Link {
         let (peer, silence) = (self.peer(), self.hub.config.heartbeat_timeout());
         let notify = self.hub.tasks.notify(self.id);
         let mut deadline = Instant::now() + silence;
-        // Whether the backend was sent the Hello that holds now.
+        // Whether the backend has been sent the current Hello.
         let mut greeted = true;
         loop {
             let ready = !greeted || self.hub.tasks.has_next(self.id);
@@ -267,7 +264,7 @@ impl Link {
                     self.take(message.map_err(quiet)??);
                     deadline = Instant::now() + silence;
                 }
-                // A full channel must not keep this end from reading, hence a permit and not a send.
+                // Reserve a permit instead of sending, so that a full channel does not block reading.
                 permit = down.reserve(), if ready => {
                     let permit = permit.map_err(|_| Error::unavailable(format!("{peer}: stream closed")))?;
                     if !greeted {
@@ -278,7 +275,7 @@ impl Link {
                     }
                 }
                 () = notify.notified(), if !ready => (),
-                // Limits change with every transfer: of the Hellos that a slow backend has not taken only the last counts.
+                // Limits change with every transfer, so coalesce Hellos: a slow backend gets only the latest.
                 changed = self.common.changed(), if greeted => {
                     changed.map_err(|_| Error::cancelled("this frontend stops"))?;
                     greeted = false;

@@ -1,7 +1,7 @@
-//! Whether repositories answer: each is opened now and then, along the way that statements take.
+//! Repository health checks. Each repository is opened periodically, by the same path that statements use.
 //!
-//! All are looked at when the catalog's list of them changes, when a backend or broker comes or goes, and every
-//! `repository_check_s`. What was found is for SHOW REPOSITORIES only; nothing waits for it.
+//! All are checked when the list of repositories changes, when a backend or broker goes up or down, and every
+//! `repository_check_s`. The results are only for SHOW REPOSITORIES; nothing waits for them.
 
 use super::Backends;
 use coffer_fe_meta::catalog::cluster::Repository;
@@ -16,40 +16,37 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// One look may take so long.
 const LOOK_WITHIN: Duration = Duration::from_secs(15);
-/// Looks under way.
+/// Maximum concurrent checks.
 const LOOKS: usize = 8;
-/// Changes that come together make one round.
+/// Debounce delay that merges a burst of changes into one round of checks.
 const SETTLE: Duration = Duration::from_millis(200);
 
-/// What was found at the last look; repositories that answered are not in it.
+/// The repositories that failed their last check.
 #[derive(Debug, Default)]
 pub(super) struct Health {
     faults: Mutex<BTreeMap<RepositoryId, Fault>>,
 }
 
-/// A repository that does not answer.
+/// A failed repository check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// When it was looked at, milliseconds since the epoch.
+    /// The time of the check, in milliseconds since the epoch.
     pub at_ms: u64,
-    /// Why.
+    /// The error message.
     pub message: String,
 }
 
 impl Health {
     fn faults(&self) -> MutexGuard<'_, BTreeMap<RepositoryId, Fault>> {
-        // Nothing panics while it holds the lock.
+        // Poisoning is harmless: nothing panics under the lock.
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Why a repository did not answer, if it did not.
     pub(super) fn fault(&self, repository: RepositoryId) -> Option<Fault> {
         self.faults().get(&repository).cloned()
     }
 
-    /// Take in what a look found.
     pub(super) fn found(&self, repository: RepositoryId, outcome: Result<()>, now_ms: u64) {
         let mut faults = self.faults();
         match outcome {
@@ -66,7 +63,7 @@ impl Health {
     }
 }
 
-/// Look at all repositories until shutdown.
+/// Checks all repositories periodically, until shutdown.
 pub(super) async fn follow(meta: Meta, backends: Backends, shutdown: Shutdown) {
     let every = Duration::from_secs(backends.hub.config.repository_check_s);
     let (mut applied, mut changes) = (meta.applied(), backends.changes());
@@ -108,7 +105,7 @@ async fn look(meta: &Meta, backends: &Backends, repository: &Repository) {
         let access = LocalAccess { roots: config.local_roots.clone(), conf_dir: config.conf_dir.clone() };
         let (store, credential) = crate::protection::connect(&spec, &access).await?;
         let open = coffer_repo::Repository::open_with(store, &repository.remote_name, &credential).await?;
-        // Jobs work without the key object, so its loss would otherwise show only after the cluster's.
+        // Jobs work without the key object, so its loss would otherwise go unnoticed until the cluster is lost too.
         open.check_keys().await?.into_iter().next().map_or(Ok(()), |(_, problem)| Err(problem))
     };
     let late = || Error::timeout(format!("no answer within {} s", LOOK_WITHIN.as_secs()));

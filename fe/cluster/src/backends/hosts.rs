@@ -1,8 +1,7 @@
-//! Which machines the hosts of the catalog are, so that a broker counts as near to the backend beside it although one of
-//! them is known by a name and the other by an address.
+//! Resolves the catalog's host names, so that a broker and a backend on one machine match even if one is registered by
+//! name and the other by address.
 //!
-//! Names are looked up beside everything else, now and then. Until one is known, and when the name service does not know
-//! it, hosts are the same when they are written alike.
+//! Names are resolved periodically in the background. An unresolved name matches only the same string.
 
 use coffer_fe_meta::state::State;
 use coffer_fe_raft::Meta;
@@ -12,14 +11,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-/// Between looks at all names.
+/// Interval between rounds of DNS lookups.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// For one name.
 const LOOK_WITHIN: Duration = Duration::from_secs(5);
 
 type Addresses = BTreeSet<IpAddr>;
 
-/// The addresses of names.
+/// A cache of resolved host names.
 #[derive(Debug, Default)]
 pub(super) struct Hosts {
     known: RwLock<BTreeMap<String, Addresses>>,
@@ -30,9 +28,9 @@ fn address(host: &str) -> Option<IpAddr> {
 }
 
 impl Hosts {
-    /// Whether two hosts are one machine.
+    /// Whether two host names or addresses refer to the same machine.
     pub(super) fn are_one(&self, host: &str, other: &str) -> bool {
-        // Nothing panics while it holds the lock.
+        // Poisoning is harmless: nothing panics under the lock.
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let of = |host: &str| match address(host) {
             Some(address) => Addresses::from([address]),
@@ -41,7 +39,7 @@ impl Hosts {
         host == other || !of(host).is_disjoint(&of(other))
     }
 
-    /// Take in where names lead; one that was not found leads where it did.
+    /// Stores lookup results. A name that failed to resolve keeps its previous addresses.
     fn learn(&self, names: &BTreeSet<String>, found: BTreeMap<String, Addresses>) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         known.retain(|name, _| names.contains(name));
@@ -49,7 +47,7 @@ impl Hosts {
     }
 }
 
-/// The names of the catalog's machines, when there are brokers that could be near.
+/// The host names to resolve; none if there are no brokers.
 fn names(state: &State, own: &str) -> BTreeSet<String> {
     let brokers = state.brokers.values().flat_map(|group| &group.addresses);
     let brokers = brokers.map(|address| address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host));
@@ -58,7 +56,7 @@ fn names(state: &State, own: &str) -> BTreeSet<String> {
     if state.brokers.is_empty() { BTreeSet::new() } else { all.map(str::to_owned).collect() }
 }
 
-/// Look up the names of the catalog until shutdown; `own` is the host of this frontend.
+/// Resolves the catalog's host names periodically, until shutdown. `own` is this frontend's host.
 pub(super) async fn follow(meta: Meta, hosts: Arc<Hosts>, own: String, shutdown: Shutdown) {
     let looking = async {
         loop {
@@ -93,7 +91,7 @@ mod tests {
         hosts.learn(&names, [lead("be1", "10.0.0.5"), lead("be2", "::1")].into());
         assert!(hosts.are_one("be1", "10.0.0.5") && hosts.are_one("[::1]", "be2") && hosts.are_one("::1", "[::1]"));
         assert!(!hosts.are_one("be1", "be2") && !hosts.are_one("be1", "10.0.0.6"));
-        // The name service is away; then a name leaves the catalog.
+        // DNS is down; then a name is removed from the catalog.
         hosts.learn(&names, BTreeMap::new());
         assert!(hosts.are_one("be1", "10.0.0.5"));
         hosts.learn(&BTreeSet::new(), BTreeMap::new());

@@ -1,4 +1,4 @@
-//! The parts that links, reconciler and brokers share.
+//! State shared by the backend links, the reconciler and the broker pingers.
 
 use super::brokers::Brokers;
 use super::health::Health;
@@ -18,27 +18,26 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::broadcast;
 
-/// Events kept for receivers that are slow.
+/// Capacity of the event buffer for slow receivers.
 const EVENTS_KEPT: usize = 1_024;
 
-/// Something happened to a backend.
+/// A change in a backend's connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// It registered.
+    /// The backend registered.
     Up {
-        /// Which.
+        /// The backend's id.
         backend: BackendId,
-        /// Loads written there but neither published nor discarded.
+        /// Loads written on the backend but neither published nor discarded.
         staged: Vec<TransactionId>,
     },
-    /// Its stream broke.
+    /// The backend's control stream broke.
     Down {
-        /// Which.
+        /// The backend's id.
         backend: BackendId,
     },
 }
 
-/// Registry, tasks, brokers, limits and the health of repositories.
 #[derive(Debug)]
 pub(super) struct Hub {
     pub(super) config: Arc<Config>,
@@ -49,12 +48,12 @@ pub(super) struct Hub {
     pub(super) health: Health,
     /// Replicas that are being copied or dropped.
     pub(super) keeping: Arc<Keeping>,
-    /// Opens the secrets of repositories.
+    /// Decrypts repository secrets.
     pub(super) vault: Vault,
     pub(super) events: broadcast::Sender<Event>,
-    /// Backends that the leader says live, while another frontend leads.
+    /// On a follower: the live backends, as reported by the leader.
     pub(super) remote: RwLock<Vec<v1::BackendAddress>>,
-    /// When this process began, and how many ids it gave.
+    /// The process start time and a counter, from which unique ids are built.
     serial: (u64, AtomicU64),
 }
 
@@ -62,7 +61,7 @@ impl Hub {
     pub(super) fn new(config: Arc<Config>) -> Hub {
         let (key, inner) = config.metadata_key_paths();
         let vault = Vault::at(key).or_at(inner);
-        // Before anybody looks at a repository. What is wrong with the key, `key_management` says.
+        // Load the key before any repository is opened. `key_management` reports errors.
         let _ = vault.load();
         Hub {
             config,
@@ -79,12 +78,12 @@ impl Hub {
         }
     }
 
-    /// The end of a task id that no process of this cluster gave before.
+    /// A task id suffix that is unique in the cluster.
     pub(super) fn unique(&self) -> String {
         format!("{}-{}", self.serial.0, self.serial.1.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// How fast bytes of a repository may pass one process, if that was ever limited: an even share.
+    /// One process's even share of a repository's rate limit; `None` if no limit was ever set.
     pub(super) fn limit(&self, state: &State, repository: &Repository) -> Option<v1::RateLimit> {
         let limits = repository.limits?;
         let carriers = match &repository.access {
@@ -94,7 +93,7 @@ impl Hub {
         Some(self.rates.say(&format!("{}/{}", state.cluster_id, repository.id), limits.share(carriers)))
     }
 
-    /// How fast they may pass one broker, by what the brokers of its name have to do.
+    /// One broker's share of a repository's rate limit, based on which brokers in its group are active.
     pub(super) fn limit_at(
         &self,
         state: &State,
@@ -107,7 +106,8 @@ impl Hub {
         Some(self.rates.say_to(address, &general, share))
     }
 
-    /// How fast they may pass each live backend, where backends reach the storage themselves, by who has tasks that do.
+    /// Each live backend's share of the rate limit of a repository without a broker, based on which backends have
+    /// transfers.
     pub(super) fn limits_at_backends(
         &self,
         state: &State,
@@ -132,7 +132,7 @@ impl Hub {
         Some(alive.into_iter().map(share).collect())
     }
 
-    /// What the leader said, when this frontend is not it.
+    /// The live backends reported by the leader; empty if this frontend is the leader.
     pub(super) fn remote(&self) -> Vec<v1::BackendAddress> {
         if self.rates.leads() {
             return Vec::new();
@@ -140,7 +140,7 @@ impl Hub {
         self.remote.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Where backends answer: those that ever registered with this leader, or that the leader says live.
+    /// The addresses of the backends that registered with this leader or, on a follower, that the leader reports live.
     pub(super) fn addresses(&self) -> Vec<v1::BackendAddress> {
         let remote = self.remote();
         if !remote.is_empty() {

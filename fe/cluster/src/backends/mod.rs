@@ -1,19 +1,19 @@
-//! What the leader knows about backends and brokers, and how it makes backends work.
+//! Backend and broker status on the leader, and task dispatch to backends.
 //!
-//! While this frontend leads it holds one `Agent.Control` stream to every backend of the catalog ([`control`]). Down go
-//! tasks ([`tasks`]), up come heartbeats, tablet reports, progress and results ([`registry`]). Brokers are pinged by every
-//! frontend ([`ping`]). Nothing here is replicated: a new leader starts empty and hears everything again within a
-//! second; what a backend holds that nobody claims any more is removed after each report ([`reconcile`]).
+//! The leader holds one `Agent.Control` stream to each backend ([`control`]). It sends tasks ([`tasks`]) and receives
+//! heartbeats, tablet reports, progress and results ([`registry`]). Every frontend pings the brokers ([`ping`]). None
+//! of this is replicated: a new leader starts empty and relearns it within a second. Unclaimed tablets are removed
+//! after each report ([`reconcile`]).
 //!
-//! A task is known by its id, and a backend answers a repeated id with the result it had: so an id is used again only for
-//! the very same work; [`Backends::unique`] helps where that is not so. [`Backends::run`] sends it, sends it again after a
-//! reconnect, and answers with its result; dropping the future cancels the task. Running the same id twice at a time is
-//! one task.
+//! A backend answers a repeated task id with its earlier result, so reuse an id only for identical work, and otherwise
+//! use [`Backends::unique`]. [`Backends::run`] sends a task, resends it after a reconnect and returns its result;
+//! dropping the future cancels it. Concurrent runs of one id share a single task.
 //!
-//! Crash of this process: backends finish what they do and keep results only as files; the next leader runs the same ids
-//! again, and a repeated task gives the same result.
+//! If this process crashes, backends finish their work and keep the results only as files. The next leader runs the
+//! same ids again and gets the same results.
 //!
-//! Modules: `registry`, `tasks`, `rates`, `hosts`, `replica_locks` and `claims` stand alone; `hub` holds what the others share.
+//! Modules: `registry`, `tasks`, `rates`, `hosts`, `replica_locks` and `claims` stand alone; `hub` holds the state that
+//! the others share.
 
 pub mod brokers;
 pub mod claims;
@@ -53,21 +53,21 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
-/// How long a task waits for a backend that went away before its caller hears of it.
+/// How long a task waits for a disconnected backend before it fails.
 pub const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// How long cancelled tasks are waited for.
+/// How long to wait for cancelled tasks to end.
 pub const SETTLE_WITHIN: Duration = Duration::from_secs(10);
 
-/// The handle that everything above uses; cloned freely.
+/// A cheaply cloned handle to the cluster's backends and brokers.
 #[derive(Clone, Debug)]
 pub struct Backends {
     hub: Arc<Hub>,
-    /// Whether anybody follows the catalog.
+    /// Whether the background tasks run; false for [`Backends::disconnected`].
     connected: bool,
 }
 
-/// Start talking to the backends and brokers of the catalog; ends with `shutdown`.
+/// Connects to the catalog's backends and brokers, until `shutdown`.
 pub fn start(meta: Meta, config: Arc<Config>, shutdown: Shutdown) -> Backends {
     let hub = Arc::new(Hub::new(config));
     shutdown.spawn(control::supervise(meta.clone(), Arc::clone(&hub), shutdown.clone()));
@@ -81,17 +81,17 @@ pub fn start(meta: Meta, config: Arc<Config>, shutdown: Shutdown) -> Backends {
 }
 
 impl Backends {
-    /// Knows no backend and never will: for tests of what stands above.
+    /// A handle that never connects to any backend, for tests of higher layers.
     pub fn disconnected(config: Arc<Config>) -> Backends {
         Backends { hub: Arc::new(Hub::new(config)), connected: false }
     }
 
-    /// What a backend last said about itself; `None` while it was never tried.
+    /// A backend's last reported status; `None` if this frontend does not track it.
     pub fn status(&self, backend: BackendId) -> Option<BackendStatus> {
         self.hub.registry.status(backend)
     }
 
-    /// Whether its stream is up and it was heard of lately.
+    /// Whether the backend's stream is up and its last heartbeat is recent.
     pub fn alive(&self, backend: BackendId) -> bool {
         match self.hub.registry.presence(backend) {
             Presence::Up => true,
@@ -106,12 +106,12 @@ impl Backends {
         Some(disks.iter().fold((0, 0), |sum, disk| (sum.0 + disk.total_bytes, sum.1 + disk.available_bytes)))
     }
 
-    /// What the leader says about backends, while another frontend leads; nothing while this one does.
+    /// On a follower, stores the leader's list of live backends. The leader ignores the list.
     pub fn heard(&self, alive: Vec<v1::BackendAddress>) {
         *self.hub.remote.write().unwrap_or_else(PoisonError::into_inner) = alive;
     }
 
-    /// Whether it is there, and if not, since when.
+    /// Whether a backend is up and, if not, for how long it has been down.
     pub fn presence(&self, backend: BackendId) -> Presence {
         self.hub.registry.presence(backend)
     }
@@ -121,7 +121,7 @@ impl Backends {
         self.hub.registry.coordinated()
     }
 
-    /// Where the backends answer that have registered at least once since this frontend leads.
+    /// The addresses of the backends that have registered since this frontend became the leader.
     pub fn addresses(&self) -> Vec<v1::BackendAddress> {
         self.hub.addresses()
     }
@@ -131,27 +131,27 @@ impl Backends {
         self.hub.registry.tablet_stat(tablet, backend)
     }
 
-    /// One replica.
+    /// The known state of one replica.
     pub fn replica(&self, tablet: TabletId, backend: BackendId) -> Replica {
         self.hub.registry.replica(tablet, backend)
     }
 
-    /// Look at many replicas at one moment.
+    /// Calls `with` on a consistent view of all replica states.
     pub fn look<T>(&self, with: impl FnOnce(&dyn Fn(TabletId, BackendId) -> Replica) -> T) -> T {
         self.hub.registry.look(with)
     }
 
-    /// Copy onto a replica without its being dropped as one too many; `None` while it is.
+    /// Protects a replica from being dropped as surplus while data is copied to it. `None` if a drop is in progress.
     pub fn keep(&self, tablet: TabletId, backend: BackendId) -> Option<Kept> {
         self.hub.keeping.keep((tablet, backend))
     }
 
-    /// Sums over tablets, for SHOW.
+    /// Row and byte totals over tablets, for SHOW.
     pub fn tablet_sums<'a>(&self, tablets: impl IntoIterator<Item = &'a Tablet>) -> TabletSums {
         self.hub.registry.sums(tablets)
     }
 
-    /// Wait, at most this long, until each of these was reached or could not be: a leader that is new has heard of none.
+    /// Waits up to `limit` until a connection to each backend has succeeded or failed. A new leader has tried none yet.
     pub async fn acquainted(&self, backends: &[BackendId], limit: Duration) {
         if !self.connected {
             return;
@@ -164,27 +164,27 @@ impl Backends {
                 }
             }
         };
-        // Who was not reached by then counts as dead.
+        // Backends not reached by then count as dead.
         let _ = tokio::time::timeout(limit, wait).await;
     }
 
-    /// A number that changes when a backend or broker comes or goes.
+    /// A counter that changes when a backend or broker goes up or down.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.hub.registry.changes()
     }
 
-    /// What happens to backends, from now on. A receiver that falls behind by more than a thousand loses the oldest.
+    /// Subscribes to backend events. A receiver that lags by more than about a thousand loses the oldest.
     pub fn events(&self) -> broadcast::Receiver<Event> {
         self.hub.events.subscribe()
     }
 
-    /// How a broker answers; `None` while it was never tried.
+    /// A broker's status; `None` before its first ping.
     pub fn broker_status(&self, name: &str, address: &str) -> Option<BrokerStatus> {
         self.hub.brokers.status(name, address)
     }
 
-    /// How to reach the storage of a repository: brokers that are alive first, those on the host `near` before others;
-    /// among equals `turn` decides, so that work spreads. Open it with [`crate::protection::connect`].
+    /// The storage spec of a repository, to open with [`crate::protection::connect`]. Live brokers come first,
+    /// preferring those on the host `near`; `turn` rotates equal ones to spread the load.
     pub fn storage(
         &self,
         state: &State,
@@ -201,22 +201,22 @@ impl Backends {
         storage::addresses(&self.hub.brokers, &state.brokers, name, near, turn)
     }
 
-    /// Seals and opens the secrets of repositories.
+    /// The keyring that encrypts and decrypts repository secrets.
     pub fn vault(&self) -> &Vault {
         &self.hub.vault
     }
 
-    /// Why a repository did not answer when it was last looked at, if it did not.
+    /// The failure of a repository's last health check, if any.
     pub fn repository_fault(&self, repository: RepositoryId) -> Option<Fault> {
         self.hub.health.fault(repository)
     }
 
-    /// The end of a task id that was never used before.
+    /// A task id suffix that has never been used.
     pub fn unique(&self) -> String {
         self.hub.unique()
     }
 
-    /// Wait until the cancelled tasks whose ids begin with one of these have ended on a backend, at most [`SETTLE_WITHIN`].
+    /// Waits up to [`SETTLE_WITHIN`] for a backend's cancelled tasks with these id prefixes to end.
     pub async fn settled(&self, backend: BackendId, prefixes: &[String]) {
         let wait = async {
             let mut ended = self.hub.tasks.ended();
@@ -231,8 +231,8 @@ impl Backends {
         }
     }
 
-    /// Do a task on a backend and wait for its result. `Unavailable` when the backend stays away for [`DEAD_AFTER`],
-    /// `NotLeader` when this frontend stops leading.
+    /// Runs a task on a backend and returns its result. Fails with `Unavailable` if the backend stays down for
+    /// [`DEAD_AFTER`], and with `NotLeader` if this frontend loses leadership.
     pub async fn run(
         &self,
         backend: BackendId,
@@ -242,7 +242,7 @@ impl Backends {
         self.run_with_progress(backend, task_id, work, |_| ()).await
     }
 
-    /// As [`Backends::run`]; `on_progress` is called with what the backend says in between.
+    /// Like [`Backends::run`], but calls `on_progress` with each progress report.
     pub async fn run_with_progress(
         &self,
         backend: BackendId,
@@ -284,7 +284,7 @@ impl Backends {
     }
 }
 
-/// [`Duration::MAX`] means for ever; tokio would cut it at about 30 years, which is the same.
+/// Sleeps for `duration`; [`Duration::MAX`] means forever. Tokio caps it at about 30 years, which is long enough.
 async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }

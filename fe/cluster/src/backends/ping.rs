@@ -1,8 +1,8 @@
-//! Every frontend pings each broker of the catalog.
+//! Every frontend pings each broker in the catalog.
 //!
-//! A broker that was just added is pinged at once. The leader's pings carry how fast bytes may pass, so that a broker
-//! knows it again soon after it started; when an operator changes that, or another frontend leads, all are pinged at
-//! once. They also carry the term of the leader: a broker refuses what an earlier one still wants to write.
+//! A new broker is pinged at once. The leader's pings carry the rate limits, so a restarted broker relearns them
+//! quickly; a change of limits or of leader pings all brokers at once. Pings also carry the leader's term, so that
+//! brokers reject writes from a stale leader.
 
 use super::brokers::{Name, PING_WITHIN};
 use super::hub::Hub;
@@ -22,11 +22,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Between pings of one broker.
 const PING_EVERY: Duration = Duration::from_secs(2);
-/// What is heard of a server that takes the connection and answers in another language.
+/// Error texts from a server that accepts the connection but does not speak gRPC.
 const STRANGERS: [&str; 2] = ["grpc-status header missing", "connection error detected"];
-/// What is heard of one that hangs up when it is spoken to in ours, and also of a broker that dies in the middle of a ping.
+/// Error texts from a server that hangs up on gRPC, or from a broker that dies during a ping.
 const HANGS_UP: [&str; 2] = ["broken pipe", "Connection reset by peer"];
 
 /// Keep one pinger per broker of the catalog until shutdown.
@@ -50,7 +49,7 @@ pub(super) async fn supervise(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
         });
         if known.as_ref() != Some(&now) {
             pingers.follow(&now.2);
-            // Who pings already says the news at once.
+            // Make the running pingers send the change at once.
             pingers.news.send_replace(());
             known = Some(now);
         }
@@ -101,7 +100,6 @@ impl Pingers {
     }
 }
 
-/// Pings one broker.
 struct Pinger {
     name: Name,
     meta: Meta,
@@ -134,7 +132,7 @@ impl Pinger {
         }
     }
 
-    /// What to say: term and limits only when this frontend leads.
+    /// Builds a ping. Only the leader includes its term and the rate limits.
     fn request(&self, state: &State) -> PingRequest {
         let leadership = *self.meta.leadership().borrow();
         let term = if leadership.leading { leadership.term } else { 0 };
@@ -148,7 +146,7 @@ impl Pinger {
             .filter_map(|repository| self.hub.limit_at(state, repository, (name.as_str(), address.as_str())))
             .collect();
         let own = state.brokers.get(name).and_then(|group| group.limits.get(address));
-        // A key of its own per address: brokers keep versions by key, and each has its own limit.
+        // Version the limit per address: brokers track versions by key, and each has its own limit.
         request.own = own.map(|limits| {
             let said = self.hub.rates.say(&format!("{}/{name}/{address}", state.cluster_id), *limits);
             RateLimit { key: state.cluster_id.clone(), ..said }
@@ -157,7 +155,7 @@ impl Pinger {
     }
 }
 
-/// `is_known`: the ping before was answered.
+/// Pings a broker once. `is_known` is whether the previous ping was answered.
 async fn ping(channel: Channel, request: PingRequest, address: &str, is_known: bool) -> Result<PingReply> {
     let peer = format!("broker {address}");
     let late = |_| Error::timeout(format!("{peer}: no answer to a ping within {} s", PING_WITHIN.as_secs()));
@@ -165,8 +163,8 @@ async fn ping(channel: Channel, request: PingRequest, address: &str, is_known: b
     Ok(reply.map_err(|error| refused(&error, &peer, is_known))?.into_inner())
 }
 
-/// Why a ping failed. Another server at that port knows no brokers, or speaks another language, and neither helps anybody.
-/// Where a broker was known to answer and the connection just ends, it is the broker that ended.
+/// Explains a failed ping, with a clearer message if another kind of server seems to be on the port. A closed
+/// connection to a broker that answered before means that the broker died.
 fn refused(status: &Status, peer: &str, is_known: bool) -> Error {
     let error = status::from_status(status, peer);
     let said = error.message();

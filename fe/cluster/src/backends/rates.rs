@@ -1,28 +1,28 @@
-//! The limits that this frontend tells processes: an operator's limit, cut into shares.
+//! Divides an operator's cluster-wide rate limit into per-process shares.
 //!
-//! A limit holds for the whole cluster. Those that have something to do under it, in a direction, divide what the idle ones
-//! leave, which is little, and enough to begin. Brokers say with every ping what they have to do; of backends, which reach
-//! a storage without a broker, the leader knows it by their tasks. The shares of all together are never more than the
-//! limit, but each process hears of its new one with its own next ping or Hello: when work moves, more may pass until all
-//! have heard.
+//! In each direction, idle processes keep a small share, enough to start a transfer, and active ones divide the rest.
+//! Brokers report their activity in ping replies; for backends with direct storage access, the leader derives it from
+//! their tasks. The shares never sum to more than the limit, but each process learns its share only with its next ping
+//! or Hello, so the limit may be exceeded briefly when work moves.
 //!
-//! Requests carry an even share, for a process that has not heard yet. What a ping or a Hello says overrules it.
+//! Requests carry an even share for processes that have not been told theirs. A ping or Hello overrides it.
 //!
-//! Every change of a share gets a higher version: term of the leader, then its count. Processes keep the highest. A
-//! frontend that does not lead says version 0, which never overrules a leader.
+//! Each change of a share gets a higher version: the leader's term, then a counter. Processes keep the highest. A
+//! follower sends version 0, which never overrides a leader.
 
 use coffer_fe_meta::catalog::rate::RateLimits;
 use coffer_proto::v1::RateLimit;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Bits of a version that count; those above are the term.
+/// The low bits of a version hold the counter; the higher bits hold the term.
 const COUNT_BITS: u32 = 32;
 
-/// What an idle process keeps of an even share: one part of so many.
+/// An idle process keeps an even share divided by this number.
 const IDLE_PART: u64 = 20;
 
-/// Who has something to do under a limit, in one direction: of all processes that count, and the one that asks.
+/// Activity under a limit in one direction: the number of processes, how many are active, and whether the one whose
+/// share is being computed is active.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Work {
     pub(super) all: u64,
@@ -31,13 +31,12 @@ pub(super) struct Work {
 }
 
 impl Work {
-    /// Count one more process.
     pub(super) fn count(&mut self, is_at_work: bool) {
         self.all += 1;
         self.at_work += u64::from(is_at_work);
     }
 
-    /// The part of a limit that the one which asks gets; what is limited stays limited.
+    /// The asking process's share of `limit`. A nonzero limit never yields 0, which would mean unlimited.
     pub(super) fn share(self, limit: u64) -> u64 {
         if limit == 0 {
             return 0;
@@ -53,7 +52,7 @@ impl Work {
     }
 }
 
-/// What was said last, by key.
+/// The rate limits last announced, by key.
 #[derive(Debug, Default)]
 pub(super) struct Rates {
     said: Mutex<Said>,
@@ -61,15 +60,15 @@ pub(super) struct Rates {
 
 #[derive(Debug, Default)]
 struct Said {
-    /// The term this frontend leads in.
+    /// This frontend's term, if it is the leader.
     term: Option<u64>,
     count: u64,
-    /// By key, and by key and address.
+    /// The last limit per (key, address). An empty address means all processes.
     limits: BTreeMap<(String, String), RateLimit>,
 }
 
 impl Said {
-    /// Say a share to an address, or to all, as something newer than version `than`.
+    /// The limit to announce to an address, or to all if it is empty, with a version above `than`.
     fn say(&mut self, key: &str, address: &str, share: RateLimits, than: Option<u64>) -> RateLimit {
         let slot = (key.to_owned(), address.to_owned());
         let holds = |limit: &&RateLimit| {
@@ -99,30 +98,29 @@ impl Said {
 
 impl Rates {
     fn said(&self) -> MutexGuard<'_, Said> {
-        // Nothing panics while it holds the lock.
+        // Poisoning is harmless: nothing panics under the lock.
         self.said.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This frontend leads in a term, or not at all. Everything is said again then.
+    /// Sets the leadership term (`None` on a follower). A change makes all limits get new versions.
     pub(super) fn lead(&self, term: Option<u64>) {
         let mut said = self.said();
         if said.term != term {
-            // The count goes on, so that no version of one term is given twice.
+            // Keep the counter, so that no version is issued twice within a term.
             *said = Said { term, count: said.count, ..Said::default() };
         }
     }
 
-    /// Whether this frontend leads.
     pub(super) fn leads(&self) -> bool {
         self.said().term.is_some()
     }
 
-    /// The message about one key.
+    /// The versioned limit that all processes get for a key.
     pub(super) fn say(&self, key: &str, share: RateLimits) -> RateLimit {
         self.said().say(key, "", share, None)
     }
 
-    /// The message about the same key to one process, whose share is its own; it overrules `general`, which all hear.
+    /// The versioned limit for one process. It overrides `general`, which all processes get.
     pub(super) fn say_to(&self, address: &str, general: &RateLimit, share: RateLimits) -> RateLimit {
         self.said().say(&general.key, address, share, Some(general.version))
     }
@@ -163,7 +161,7 @@ mod tests {
         assert_eq!((own.key.as_str(), own.upload_bytes_per_second), ("k", 9));
         assert!(own.version > general.version);
         assert_eq!((rates.say("k", share(5)), rates.say_to("h:1", &general, share(9))), (general, own.clone()));
-        // All hear something new, and the share of this one stays.
+        // The general limit changes while this process's share stays the same.
         let general = rates.say("k", share(6));
         assert!(general.version > own.version && rates.say_to("h:1", &general, share(9)).version > general.version);
     }

@@ -1,10 +1,9 @@
-//! Backends keep nothing that nobody claims: the leader compares what they report with the state.
+//! Garbage collection on backends: the leader compares their reports with the replicated state.
 //!
-//! After each full tablet report, and soon after the claimed set may have shrunk (DROP, TRUNCATE, the end of a job), the
-//! tablets without a claim are dropped. When a backend registers, jobs that are over or forgotten are released there; so
-//! a backend that was away while a job ended is cleaned when it comes back, and the repository once more if that was a backup
-//! that was cancelled. Both are safe to repeat and to lose. Replicas of
-//! claimed tablets that lie on too many backends are looked for from time to time ([`super::redundant_replicas`]).
+//! Unclaimed tablets are dropped after each full tablet report, and soon after the claimed set may have shrunk (DROP,
+//! TRUNCATE, the end of a job). When a backend registers, its ended or unknown jobs are released; for a cancelled
+//! backup the repository is swept again too. Both steps are safe to repeat or to miss. Surplus replicas of claimed
+//! tablets are checked periodically ([`super::redundant_replicas`]).
 
 use super::claims::{Claims, fingerprint, stale_jobs};
 use super::hub::Hub;
@@ -24,16 +23,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Tablets in one DropTablets task.
 const DROP_BATCH: usize = 10_000;
-/// A backend that takes longer to drop tablets is asked again after its next report.
+/// Timeout for a drop task. After a timeout, the backend's next report triggers a retry.
 const DROP_WITHIN: Duration = Duration::from_secs(60);
-/// The state changes often; looking for what it no longer claims at most this often is soon enough.
+/// Minimum interval between checks for unclaimed tablets, since the state changes often.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Between looks for replicas that lie on too many backends.
 const SURPLUS_EVERY: Duration = Duration::from_secs(10);
 
-/// Follow reports and the state until shutdown.
+/// Reconciles backends as reports arrive and the state changes, until shutdown.
 pub(super) async fn follow(meta: Meta, hub: Arc<Hub>, shutdown: Shutdown) {
     meta.while_leading(&shutdown, || run(meta.clone(), Arc::clone(&hub))).await;
 }
@@ -50,8 +47,8 @@ async fn run(meta: Meta, hub: Arc<Hub>) {
             () = hub.registry.report_arrived() => (),
             () = tokio::time::sleep_until(next) => (),
         }
-        // A leader that was frozen must not drop what it does not know of: the barrier ends when it leads no more, and
-        // passes only when a majority agrees that it does.
+        // A stale leader must not drop tablets that it does not know of. The barrier passes only if a quorum confirms
+        // its leadership.
         if meta.barrier().await.is_ok() && meta.leadership().borrow().leading {
             let now = meta.view(fingerprint);
             let reported = hub.registry.take_reported();
@@ -73,7 +70,7 @@ async fn run(meta: Meta, hub: Arc<Hub>) {
     }
 }
 
-/// Drop what nobody claims on these backends, all at a time. What fails is found again with the next report.
+/// Drops unclaimed tablets on these backends concurrently. Failures are retried after the next report.
 async fn drop_garbage(meta: &Meta, backends: &Backends, due: &[BackendId]) {
     if due.is_empty() {
         return;
@@ -96,13 +93,13 @@ async fn drop_garbage(meta: &Meta, backends: &Backends, due: &[BackendId]) {
 async fn drop_one_too_many(backends: &Backends, place @ (tablet, backend): Place) {
     let keeping = &backends.hub.keeping;
     if keeping.drop_begins(place) {
-        // The id tells the backend what ends before a copy begins.
+        // The `surplus/` id makes the backend finish this drop before it starts a copy of the tablet.
         drop_tablets(backends, backend, format!("surplus/{tablet}/{}", backends.unique()), vec![tablet]).await;
         keeping.dropped(place);
     }
 }
 
-/// Have tablets go to the trash of a backend.
+/// Moves tablets to a backend's trash.
 async fn drop_tablets(backends: &Backends, backend: BackendId, id: String, tablets: Vec<TabletId>) {
     let tablet_ids = tablets.iter().map(|tablet| tablet.0).collect();
     let work = Work::Drop(v1::DropTablets { tablet_ids, erase: false });
@@ -120,7 +117,7 @@ async fn within<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(DROP_WITHIN, work).await.map_err(late)?
 }
 
-/// Release jobs that backends held when they registered and that are over.
+/// Releases the ended jobs that backends reported when they registered.
 async fn release(meta: &Meta, backends: &Backends) {
     let held = backends.hub.registry.take_jobs_held();
     let stale = meta
@@ -129,7 +126,7 @@ async fn release(meta: &Meta, backends: &Backends) {
     futures::future::join_all(releases.map(|(backend, job)| release_one(meta, backends, backend, job))).await;
 }
 
-/// A backend that was cut off from us alone may have gone on with a backup that was cancelled and cleaned up meanwhile.
+/// Sweeps a cancelled backup again: a backend partitioned from the leader may have kept uploading after the cleanup.
 async fn sweep_after(meta: &Meta, job: JobId) {
     let is_cancelled = |job: &BackupJob| job.state == BackupState::Cancelled && job.cleaned;
     if meta.view(|state| state.backups.get(&job).is_some_and(is_cancelled))
@@ -146,7 +143,7 @@ async fn release_one(meta: &Meta, backends: &Backends, backend: BackendId, job: 
             tracing::info!(%backend, job = job.0, "released the files of an ended job");
             sweep_after(meta, job).await;
         }
-        // It says so again when it registers the next time.
+        // The backend reports the job again when it next registers.
         Err(error) if backends.presence(backend) != Presence::Up => {
             tracing::debug!(%backend, job = job.0, %error, "a backend left before a job was released");
         }

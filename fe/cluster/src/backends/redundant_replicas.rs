@@ -1,10 +1,10 @@
-//! Replicas that the catalog does not want: those of a backend that was given up and came back, and what DECOMMISSION had
-//! copied or exchanged before it was called off.
+//! Finds surplus replicas, which the catalog does not list: those of a backend that returned after being replaced, and
+//! copies left by a cancelled DECOMMISSION.
 //!
-//! One is dropped only after it was seen for a while ([`SURPLUS_FOR`]), when every replica of the catalog is whole, no job
-//! refers to the tablet, and nobody copies onto it ([`super::replica_locks`]). A backend ends such drops before it begins a copy of the
-//! same tablet, whoever asked for them. Nothing is durable here: a new leader sees again what there is too much. What is
-//! dropped goes to the trash of its backend.
+//! One is dropped only if it has been surplus for [`SURPLUS_GRACE`], all listed replicas are healthy, no job refers to
+//! the tablet, and no copy to it is running ([`super::replica_locks`]). A backend finishes such drops, from any leader,
+//! before it starts a copy of the same tablet. Nothing here is durable: a new leader finds the surplus again. Dropped
+//! replicas go to the backend's trash.
 
 use super::registry::{Registry, Replica};
 use super::replica_locks::Place;
@@ -15,19 +15,19 @@ use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-/// For so long a replica must have been surplus: who reads it has found the others by then.
+/// How long a replica must be surplus before it is dropped. Its readers have switched to other replicas by then.
 const SURPLUS_FOR: Duration = Duration::from_secs(10);
-/// Replicas dropped at a time from one backend.
+/// Maximum replicas dropped from one backend at a time.
 const MAX_DROPS: usize = 64;
 
-/// What the leader has seen.
+/// Tracks when each replica became surplus.
 #[derive(Debug, Default)]
 pub(super) struct Surplus {
     since: HashMap<Place, Instant>,
 }
 
 impl Surplus {
-    /// Which to drop now.
+    /// Records the surplus replicas `found` and returns those to drop now.
     fn due(&mut self, found: Vec<Place>, now: Instant) -> Vec<Place> {
         let mut before = std::mem::take(&mut self.since);
         let seen = |place: Place| (place, before.remove(&place).unwrap_or(now));
@@ -45,7 +45,7 @@ impl Surplus {
         due
     }
 
-    /// Look at what backends hold; what to drop now.
+    /// Scans the backends' tablets and returns the replicas to drop now.
     pub(super) fn look(&mut self, state: &State, registry: &Registry) -> Vec<Place> {
         let held = state.backends.keys().flat_map(|backend| {
             let tablets = registry.tablets(*backend);
@@ -59,16 +59,16 @@ impl Surplus {
     }
 }
 
-/// A replica that the catalog does not want.
+/// A replica that the catalog does not list.
 #[derive(Debug, Clone, Copy)]
 struct Stranger<'a> {
     place: Place,
-    /// Those that it wants, and at which version.
+    /// The tablet's replicas in the catalog, and the version that they must have.
     wanted: (&'a [BackendId], u64),
 }
 
 impl Stranger<'_> {
-    /// Whether all that are wanted are whole.
+    /// Whether all replicas in the catalog are healthy and current.
     fn is_dispensable(&self, replica: &dyn Fn(TabletId, BackendId) -> Replica) -> bool {
         let (replicas, version) = self.wanted;
         replicas.iter().all(|backend| match replica(self.place.0, *backend) {
@@ -79,10 +79,10 @@ impl Stranger<'_> {
     }
 }
 
-/// What lies where the catalog does not want it, on backends that stay, and no job needs. Pure. It goes through all tablets, so
-/// nobody's lock is held meanwhile.
+/// The replicas that neither the catalog nor a job needs, on backends that are not being decommissioned. Pure. It
+/// visits all tablets, so call it without holding a lock.
 fn strangers(state: &State, mut held: Vec<Place>) -> Vec<Stranger<'_>> {
-    // What lies on a backend that leaves goes with it.
+    // Replicas on a decommissioned backend disappear with it.
     held.retain(|(_, backend)| state.backends.get(backend).is_some_and(|known| !known.decommissioned));
     held.sort_unstable();
     let mut found = Vec::new();

@@ -1,9 +1,9 @@
-//! What backends said about themselves, in memory of the leader.
+//! The leader's in-memory record of backend status and tablet reports.
 //!
-//! A backend counts as alive while its control stream is up; the stream is given up when nothing is heard for
-//! `heartbeat_timeout_ms`. One of which no data directory works counts as away, whatever it says. A full tablet report replaces the previous one as a whole when its last part arrives. Between
-//! reports, results of tasks say how the tablets are that they changed; what they say is not undone by the one report that
-//! may have been gathered before.
+//! A backend is alive while its control stream is up; the stream is closed after `heartbeat_timeout_ms` of silence. A
+//! backend without a usable data directory counts as down. A full tablet report replaces the previous one when its last
+//! part arrives. Between reports, task results update the tablets that they changed, and the next report, which may
+//! have been gathered earlier, does not undo those updates.
 
 use coffer_fe_meta::catalog::table::Tablet;
 use coffer_proto::ids::{BackendId, JobId, TabletId};
@@ -14,14 +14,14 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// Whether a backend is there.
+/// Whether a backend is reachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Presence {
-    /// Its stream is up.
+    /// The backend's control stream is up.
     Up,
-    /// It is part of the cluster but does not answer.
+    /// The backend is in the cluster but does not respond.
     Down {
-        /// For how long.
+        /// The downtime so far.
         since: Duration,
     },
     /// Not part of the cluster, or this frontend does not lead.
@@ -31,56 +31,56 @@ pub enum Presence {
 /// The stream loads that a backend coordinates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Coordinated {
-    /// Their transaction ids, from its last heartbeat.
+    /// The loads' transaction ids, from the last heartbeat.
     Loads(Vec<u64>),
-    /// It runs an earlier release, or has not sent its first heartbeat.
+    /// The backend runs an earlier release, or has not sent its first heartbeat.
     NotReported,
-    /// Its control stream is down.
+    /// The backend's control stream is down.
     Unreachable,
 }
 
-/// What SHOW BACKENDS prints.
+/// A backend's status, as printed by SHOW BACKENDS.
 #[derive(Debug, Clone, Default)]
 pub struct BackendStatus {
-    /// "host:port".
+    /// The backend's address, as "host:port".
     pub address: String,
-    /// Whether its stream is up.
+    /// Whether the control stream is up.
     pub alive: bool,
-    /// When its process started, milliseconds since the epoch; 0 when it never registered.
+    /// The process start time, in milliseconds since the epoch; 0 if the backend never registered.
     pub start_ms: u64,
-    /// When it was last heard of, likewise.
+    /// The time of the last heartbeat, in milliseconds since the epoch; 0 if there was none.
     pub heartbeat_ms: u64,
-    /// When its last full tablet report was complete, likewise.
+    /// When the last full tablet report completed, in milliseconds since the epoch; 0 if none has.
     pub report_ms: u64,
-    /// Its version.
+    /// The backend's software version.
     pub version: String,
-    /// Its HTTP port.
+    /// The backend's HTTP port.
     pub http_port: u32,
-    /// Cores.
+    /// Number of CPU cores.
     pub cpu_cores: u32,
     /// Bytes of memory.
     pub memory_bytes: u64,
-    /// Tablets it holds.
+    /// Number of tablets on the backend.
     pub tablet_count: u64,
-    /// Its data directories.
+    /// The backend's data directories.
     pub disks: Vec<v1::Disk>,
-    /// Tasks it is busy with.
+    /// Number of running tasks.
     pub running_tasks: u32,
-    /// Why it is not alive; empty when it is.
+    /// Why the backend is down; empty if it is alive.
     pub error: String,
-    /// Tries to reach it that failed since it was last alive.
+    /// Failed connection attempts since the backend was last alive.
     pub failures: u32,
 }
 
 impl BackendStatus {
-    /// What is wrong with its data directories; empty when nothing is.
+    /// The faults of the backend's data directories; empty if there are none.
     pub fn disk_faults(&self) -> String {
         let faults = self.disks.iter().filter(|disk| !disk.usable).map(|disk| disk.fault.as_str());
         faults.collect::<Vec<_>>().join("; ")
     }
 }
 
-/// Sums over tablets.
+/// Row and byte totals over a set of tablets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct TabletSums {
     /// Rows, each tablet counted once.
@@ -91,16 +91,16 @@ pub struct TabletSums {
     pub replica_bytes: u64,
 }
 
-/// What is known of one replica.
+/// The known state of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replica {
-    /// Its backend is away, or has not reported since it came.
+    /// The backend is down, or has not reported since it connected.
     Unknown,
-    /// Not there.
+    /// The backend does not have the replica.
     Missing,
-    /// There, and damaged.
+    /// The replica is damaged.
     Bad,
-    /// At this version.
+    /// The replica is healthy and at this version.
     At(u64),
 }
 
@@ -108,20 +108,20 @@ pub enum Replica {
 struct Known {
     status: BackendStatus,
     down_since: Option<Instant>,
-    /// Since when none of its data directories has worked.
+    /// Since when the backend has had no usable data directory.
     diskless_since: Option<Instant>,
-    /// Whether a full report is in since its stream is up.
+    /// Whether a full report has arrived on the current stream.
     reported: bool,
-    /// From its last heartbeat on the current stream.
+    /// The stream loads in the last heartbeat on the current stream.
     loads: Option<v1::CoordinatedLoads>,
     tablets: HashMap<TabletId, v1::TabletStat>,
     arriving: HashMap<TabletId, v1::TabletStat>,
-    /// What results of tasks said since the last full report: the one on its way may be older.
+    /// Tablet updates from task results since the last full report. The report in flight may predate them.
     advanced: HashMap<TabletId, v1::TabletStat>,
 }
 
 impl Known {
-    /// Since when it has been of no use.
+    /// Since when the backend has been down or without a usable disk.
     fn away_since(&self) -> Option<Instant> {
         self.down_since.into_iter().chain(self.diskless_since).min()
     }
@@ -136,7 +136,7 @@ pub struct Registry {
     report_arrived: Notify,
 }
 
-/// What the reconciler has not looked at yet.
+/// Reports that the reconciler has not processed yet.
 #[derive(Debug, Default)]
 struct Reported {
     tablets: BTreeSet<BackendId>,
@@ -156,7 +156,7 @@ impl Default for Registry {
 
 impl Registry {
     fn known(&self) -> MutexGuard<'_, BTreeMap<BackendId, Known>> {
-        // Nothing panics while it holds the lock with an entry half changed.
+        // Poisoning is harmless: no panic can leave an entry half updated.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -170,22 +170,22 @@ impl Registry {
         }
     }
 
-    /// Say that something changed for everybody who waits on [`Registry::changes`].
+    /// Wakes all receivers of [`Registry::changes`].
     pub fn touch(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// A number that changes when a backend comes or goes.
+    /// A counter that changes when a backend goes up or down.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// Backends whose stream is up.
+    /// The number of backends whose stream is up.
     pub fn alive(&self) -> u64 {
         self.known().values().filter(|known| known.status.alive).count() as u64
     }
 
-    /// A backend of the catalog: down until it registers.
+    /// Adds a backend from the catalog. It counts as down until it registers.
     pub fn add(&self, backend: BackendId, address: &str) {
         let status = BackendStatus {
             address: address.to_owned(),
@@ -197,19 +197,19 @@ impl Registry {
         self.touch();
     }
 
-    /// A backend that left the catalog.
+    /// Forgets a backend that was removed from the catalog.
     pub fn remove(&self, backend: BackendId) {
         self.known().remove(&backend);
         self.touch();
     }
 
-    /// Forget all: this frontend does not lead any more.
+    /// Forgets all backends, on loss of leadership.
     pub fn clear(&self) {
         self.known().clear();
         self.touch();
     }
 
-    /// Its stream is up.
+    /// Records that a backend has registered.
     pub fn up(&self, backend: BackendId, said: &v1::Registered) {
         self.update(backend, |known| {
             known.down_since = None;
@@ -229,11 +229,11 @@ impl Registry {
         self.touch();
     }
 
-    /// Its stream broke, or did not come up.
+    /// Records that a backend's stream broke or could not be opened.
     pub fn down(&self, backend: BackendId, error: &str) {
         let mut went = false;
         self.update(backend, |known| {
-            // Also when it was never there: whoever waits for it learns that it does not come.
+            // Also notify on the first failed connection, so that waiters learn that the backend is unreachable.
             went = known.status.alive || known.status.failures == 0;
             known.down_since.get_or_insert_with(Instant::now);
             known.arriving.clear();
@@ -248,7 +248,7 @@ impl Registry {
         }
     }
 
-    /// A heartbeat.
+    /// Records a heartbeat.
     pub fn heartbeat(&self, backend: BackendId, said: v1::BackendHeartbeat) {
         let mut turned = false;
         self.update(backend, |known| {
@@ -266,7 +266,7 @@ impl Registry {
         }
     }
 
-    /// A part of a tablet report.
+    /// Records one part of a tablet report.
     pub fn report(&self, backend: BackendId, said: v1::TabletReport) {
         self.update(backend, |known| {
             if said.first {
@@ -292,7 +292,7 @@ impl Registry {
         }
     }
 
-    /// A task changed tablets.
+    /// Records the tablets that a task changed.
     pub fn advanced(&self, backend: BackendId, stats: Vec<v1::TabletStat>) {
         self.update(backend, |known| {
             for stat in stats {
@@ -303,7 +303,7 @@ impl Registry {
         });
     }
 
-    /// Wait until a full report is in, or a backend named jobs.
+    /// Waits until a full report arrives or a backend reports held jobs.
     pub async fn report_arrived(&self) {
         self.report_arrived.notified().await;
     }
@@ -313,21 +313,21 @@ impl Registry {
         std::mem::take(&mut self.reported().tablets)
     }
 
-    /// The jobs that a backend holds something for.
+    /// Records the jobs for which a backend holds files.
     pub fn jobs_held(&self, backend: BackendId, jobs: &[u64]) {
         if !jobs.is_empty() {
-            // Beside those it named before, which nobody may have looked at yet.
+            // Append, because jobs reported earlier may not have been processed yet.
             self.reported().jobs.entry(backend).or_default().extend(jobs.iter().copied().map(JobId));
             self.report_arrived.notify_one();
         }
     }
 
-    /// What [`Registry::jobs_held`] was told since the last call.
+    /// Takes the jobs passed to [`Registry::jobs_held`] since the last call.
     pub fn take_jobs_held(&self) -> BTreeMap<BackendId, Vec<JobId>> {
         std::mem::take(&mut self.reported().jobs)
     }
 
-    /// Tablets that a backend no longer has.
+    /// Forgets tablets that a backend no longer has.
     pub fn forget_tablets(&self, backend: BackendId, tablets: &[TabletId]) {
         self.update(backend, |known| {
             for tablet in tablets {
@@ -345,24 +345,24 @@ impl Registry {
         }
     }
 
-    /// Whether one of these was neither reached yet nor found away.
+    /// Whether any of these backends has had no connection attempt succeed or fail yet.
     pub fn has_untried(&self, backends: &[BackendId]) -> bool {
         let known = self.known();
         let untried = |known: &Known| !known.status.alive && known.status.failures == 0;
         backends.iter().any(|backend| known.get(backend).is_none_or(untried))
     }
 
-    /// All backends.
+    /// The ids of all backends.
     pub fn ids(&self) -> Vec<BackendId> {
         self.known().keys().copied().collect()
     }
 
-    /// What it last said.
+    /// A backend's last reported status.
     pub fn status(&self, backend: BackendId) -> Option<BackendStatus> {
         self.known().get(&backend).map(|known| known.status.clone())
     }
 
-    /// Whether it is there.
+    /// Whether a backend is up and, if not, for how long it has been down.
     pub fn presence(&self, backend: BackendId) -> Presence {
         match self.known().get(&backend) {
             None => Presence::Unknown,
@@ -388,18 +388,18 @@ impl Registry {
         self.known().get(&backend)?.tablets.get(&tablet).cloned()
     }
 
-    /// One replica.
+    /// The known state of one replica.
     pub fn replica(&self, tablet: TabletId, backend: BackendId) -> Replica {
         replica(&self.known(), tablet, backend)
     }
 
-    /// Look at many replicas at one moment. Nothing is heard from backends meanwhile, so it must not take long.
+    /// Calls `with` on a consistent view of all replica states. This blocks backend updates, so keep it short.
     pub fn look<T>(&self, with: impl FnOnce(&dyn Fn(TabletId, BackendId) -> Replica) -> T) -> T {
         let all = self.known();
         with(&|tablet, backend| replica(&all, tablet, backend))
     }
 
-    /// Sums over tablets; of each, the replica with the newest version counts.
+    /// Totals over tablets, using each tablet's replica with the newest version.
     pub fn sums<'a>(&self, tablets: impl IntoIterator<Item = &'a Tablet>) -> TabletSums {
         let known = self.known();
         let mut sums = TabletSums::default();
@@ -443,7 +443,7 @@ mod tests {
     #[test]
     fn jobs_that_are_named_one_after_the_other_are_all_known() {
         let registry = Registry::default();
-        // With its registration, and when a directory works again.
+        // A backend reports jobs when it registers, and again when a data directory recovers.
         registry.jobs_held(B, &[3, 4]);
         registry.jobs_held(B, &[5]);
         registry.jobs_held(B, &[]);

@@ -1,15 +1,14 @@
-//! Which replicas are being copied, and which are being dropped: never both.
+//! Mutual exclusion between copying to a replica and dropping it.
 //!
-//! In memory of the leader. What an earlier leader began to drop, a backend ends before it begins a copy.
+//! The locks are in the leader's memory. A backend finishes drops from an earlier leader before it starts a copy.
 
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A replica: which tablet, where.
 pub(super) type Place = (TabletId, BackendId);
 
-/// Which replicas are being copied, and which are being dropped.
+/// The replicas that are being copied to or dropped.
 #[derive(Debug, Default)]
 pub(super) struct Keeping {
     places: Mutex<Marks>,
@@ -21,7 +20,7 @@ struct Marks {
     dropping: HashSet<Place>,
 }
 
-/// A copy that is not dropped as long as this lives.
+/// A guard that protects a replica from being dropped as surplus.
 #[derive(Debug)]
 pub struct Kept {
     keeping: Arc<Keeping>,
@@ -30,11 +29,11 @@ pub struct Kept {
 
 impl Keeping {
     fn marks(&self) -> MutexGuard<'_, Marks> {
-        // Nothing panics while it holds the lock.
+        // Poisoning is harmless: nothing panics under the lock.
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `None` while the replica is being dropped.
+    /// Locks a replica for copying; `None` while it is being dropped.
     pub(super) fn keep(self: &Arc<Keeping>, place: Place) -> Option<Kept> {
         let mut marks = self.marks();
         if marks.dropping.contains(&place) {
@@ -44,13 +43,13 @@ impl Keeping {
         Some(Kept { keeping: Arc::clone(self), place })
     }
 
-    /// Whether it may be dropped; then nobody copies onto it before [`Keeping::dropped`].
+    /// Tries to lock a replica for dropping. On success, copies to it are refused until [`ReplicaLocks::end_drop`].
     pub(super) fn drop_begins(&self, place: Place) -> bool {
         let mut marks = self.marks();
         !marks.kept.contains_key(&place) && marks.dropping.insert(place)
     }
 
-    /// It was dropped, or was not.
+    /// Releases the drop lock, whether or not the drop succeeded.
     pub(super) fn dropped(&self, place: Place) {
         self.marks().dropping.remove(&place);
     }

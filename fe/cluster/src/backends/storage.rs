@@ -1,4 +1,4 @@
-//! How to reach the storage of a repository, best way first.
+//! Builds a repository's storage spec, with its brokers in order of preference.
 
 use super::brokers::Brokers;
 use coffer_fe_meta::catalog::cluster::{Access, BrokerGroup, Repository};
@@ -7,8 +7,8 @@ use coffer_proto::v1::StorageSpec;
 use coffer_stdx::{Error, Result};
 use std::collections::BTreeMap;
 
-/// How good a broker is: dead ones are left out; those where requests wait for memory come after those that have some, and
-/// those not tried yet last.
+/// A broker's sort key; `None` if it is dead. Brokers with free memory come first, then those with queued requests,
+/// then untried ones.
 fn rank(brokers: &Brokers, name: &str, address: &str, near: &str) -> Option<(u8, u8)> {
     let tried = match brokers.status(name, address) {
         Some(status) if status.alive => u8::from(status.waiting > 0),
@@ -19,7 +19,8 @@ fn rank(brokers: &Brokers, name: &str, address: &str, near: &str) -> Option<(u8,
     Some((tried, u8::from(!brokers.hosts.are_one(host, near))))
 }
 
-/// Without properties, which the caller opens. `near`: the host of who will use it; `turn`: brokers that are as good as each other take turns.
+/// The storage spec without properties, which the caller decrypts. `near` is the client's host; `turn` rotates equally
+/// ranked brokers.
 pub(super) fn spec(
     brokers: &Brokers,
     groups: &BTreeMap<String, BrokerGroup>,

@@ -1,8 +1,8 @@
-//! Tasks on their way: by backend and id, until their result is in.
+//! Pending tasks, by backend and id.
 //!
-//! The link to a backend takes messages from here in order ([`Tasks::next`]); after a reconnect everything without a
-//! result is sent again. A task whose last [`Handle`] is dropped is cancelled on the backend, also when that is away just
-//! now. All queues are bounded by what callers keep running at a time.
+//! A backend's link takes its messages from here in order ([`Tasks::next`]), and resends all unfinished tasks after a
+//! reconnect. Dropping a task's last [`Handle`] cancels it on the backend, even if that is currently down. The queues
+//! are bounded by the callers' concurrency.
 
 use coffer_proto::ids::BackendId;
 use coffer_proto::{status, v1};
@@ -11,22 +11,22 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, watch};
 
-/// How often a task is sent again because the backend says that it was cancelled, which nobody asked for: the answer to
-/// an earlier run of the same id.
+/// Maximum resends of a task that is reported as cancelled without a cancel request. Such a result belongs to an
+/// earlier run of the same id.
 const MAX_STRAY_CANCELS: u32 = 5;
 
-/// What is known of a task.
+/// A task's progress and result.
 #[derive(Debug, Clone, Default)]
 pub struct TaskState {
     /// The last progress.
     pub progress: Option<v1::Progress>,
-    /// The result, once there.
+    /// The result, once it has arrived.
     pub result: Option<Result<Option<v1::task_result::Output>>>,
 }
 
 #[derive(Debug)]
 struct Pending {
-    /// Tells this run of the id from an earlier one whose handle still lives.
+    /// Distinguishes this run of the id from an earlier one whose handle is still alive.
     serial: u64,
     work: v1::task::Work,
     sent: bool,
@@ -40,7 +40,7 @@ struct Queue {
     pending: BTreeMap<String, Pending>,
     unsent: BTreeSet<String>,
     cancels: BTreeSet<String>,
-    /// Cancelled, and not known to have ended.
+    /// Cancelled tasks that are not yet known to have ended.
     stopping: BTreeSet<String>,
     notify: Arc<Notify>,
 }
@@ -51,13 +51,13 @@ struct Inner {
     queues: HashMap<BackendId, Queue>,
 }
 
-/// All tasks on their way.
+/// All pending tasks.
 #[derive(Debug, Clone)]
 pub struct Tasks {
     inner: Arc<Mutex<Inner>>,
     /// Changes when a cancelled task ended.
     ended: watch::Sender<()>,
-    /// Changes when a transfer under a limit came or went.
+    /// Changes when a rate-limited transfer starts or ends.
     carrying: watch::Sender<()>,
 }
 
@@ -67,7 +67,7 @@ impl Default for Tasks {
     }
 }
 
-/// Somebody waits for a task.
+/// A caller's handle to a pending task.
 #[derive(Debug)]
 pub struct Handle {
     tasks: Tasks,
@@ -78,12 +78,12 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// What is known now.
+    /// The task's current state.
     pub fn state(&mut self) -> TaskState {
         self.state.borrow_and_update().clone()
     }
 
-    /// Wait until more is known.
+    /// Waits for the task's state to change.
     pub async fn changed(&mut self) {
         // The sender lives in the queue until a result was sent, and the result is read before waiting again.
         let _ = self.state.changed().await;
@@ -98,16 +98,16 @@ impl Drop for Handle {
 
 impl Tasks {
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        // Nothing panics while it holds the lock with a queue half changed.
+        // Poisoning is harmless: no panic can leave a queue half updated.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Backends of the catalog take tasks.
+    /// Opens the task queue of a backend in the catalog.
     pub fn open(&self, backend: BackendId) {
         self.inner().queues.entry(backend).or_default();
     }
 
-    /// No more tasks for a backend; those on their way fail.
+    /// Closes a backend's queue and fails its pending tasks.
     pub fn close(&self, backend: BackendId, error: &Error) {
         if let Some(queue) = self.inner().queues.remove(&backend) {
             for pending in queue.pending.into_values() {
@@ -116,7 +116,7 @@ impl Tasks {
         }
     }
 
-    /// No more tasks at all.
+    /// Closes all queues and fails their pending tasks.
     pub fn close_all(&self, error: &Error) {
         let backends: Vec<BackendId> = self.inner().queues.keys().copied().collect();
         for backend in backends {
@@ -171,19 +171,19 @@ impl Tasks {
         }
     }
 
-    /// A task came or went.
+    /// Notifies watchers if the task that started or ended is a rate-limited transfer.
     fn note(&self, work: &v1::task::Work) {
         if limited(work).is_some() {
             self.carrying.send_replace(());
         }
     }
 
-    /// Changes when [`Tasks::carriers`] may say something else.
+    /// Changes whenever the result of [`Tasks::carriers`] may have changed.
     pub fn carrying(&self) -> watch::Receiver<()> {
         self.carrying.subscribe()
     }
 
-    /// The backends that have something to carry under a limit themselves: into the storage, and out of it.
+    /// The backends with direct transfers under the rate limit `key`, each with (has uploads, has downloads).
     pub fn carriers(&self, key: &str) -> BTreeMap<BackendId, (bool, bool)> {
         let inner = self.inner();
         let of = |queue: &Queue| {
@@ -199,12 +199,12 @@ impl Tasks {
             .collect()
     }
 
-    /// What wakes the link to a backend when there is something to send.
+    /// The notifier that wakes a backend's link when there is a message to send.
     pub fn notify(&self, backend: BackendId) -> Arc<Notify> {
         Arc::clone(&self.inner().queues.entry(backend).or_default().notify)
     }
 
-    /// Whether [`Tasks::next`] has something.
+    /// Whether [`Tasks::next`] would return a message.
     pub fn has_next(&self, backend: BackendId) -> bool {
         self.inner().queues.get(&backend).is_some_and(|queue| !queue.cancels.is_empty() || !queue.unsent.is_empty())
     }
@@ -223,7 +223,7 @@ impl Tasks {
         Some(v1::leader_message::Kind::Task(v1::Task { id, term, work }))
     }
 
-    /// A new stream: everything without a result is sent again.
+    /// Queues all unfinished tasks for resending on a new stream.
     pub fn reconnected(&self, backend: BackendId) {
         if let Some(queue) = self.inner().queues.get_mut(&backend) {
             queue.unsent.extend(queue.pending.keys().cloned());
@@ -236,14 +236,14 @@ impl Tasks {
         self.ended.subscribe()
     }
 
-    /// Whether a cancelled task with one of these beginnings may still run.
+    /// Whether a cancelled task with one of these id prefixes may still be running.
     pub fn stopping(&self, backend: BackendId, prefixes: &[String]) -> bool {
         let inner = self.inner();
         let queue = inner.queues.get(&backend);
         queue.is_some_and(|queue| queue.stopping.iter().any(|id| prefixes.iter().any(|begin| id.starts_with(begin))))
     }
 
-    /// A backend that started anew runs nothing.
+    /// Records that a backend restarted, so its cancelled tasks are no longer running.
     pub fn restarted(&self, backend: BackendId) {
         if let Some(queue) = self.inner().queues.get_mut(&backend) {
             queue.stopping.clear();
@@ -251,7 +251,7 @@ impl Tasks {
         }
     }
 
-    /// Progress from a backend.
+    /// Records a task's progress report.
     pub fn progress(&self, backend: BackendId, said: v1::TaskProgress) {
         let inner = self.inner();
         if let Some(pending) = inner.queues.get(&backend).and_then(|queue| queue.pending.get(&said.id)) {
@@ -259,7 +259,7 @@ impl Tasks {
         }
     }
 
-    /// A result from a backend. One that nobody waits for is dropped: whoever runs the task again gets it again.
+    /// Records a task's result. A result without a waiter is dropped; running the task again returns it again.
     pub fn finished(&self, backend: BackendId, said: v1::TaskResult) {
         let mut inner = self.inner();
         let Some(queue) = inner.queues.get_mut(&backend) else { return };
@@ -286,14 +286,14 @@ impl Tasks {
     }
 }
 
-/// The limit under which a backend carries the bytes of a task itself, and whether they go into the storage.
+/// For a direct transfer with a rate limit: the limit's key, and whether it is an upload.
 fn limited(work: &v1::task::Work) -> Option<(&str, bool)> {
     let (storage, is_upload) = match work {
         v1::task::Work::Upload(work) => (work.storage.as_ref()?, true),
         v1::task::Work::Download(work) => (work.storage.as_ref()?, false),
         _ => return None,
     };
-    // Brokers say themselves what they have to do.
+    // Brokers report their own activity.
     let limit = storage.limit.as_ref().filter(|_| storage.brokers.is_empty())?;
     Some((limit.key.as_str(), is_upload))
 }

@@ -1,4 +1,4 @@
-//! The leader's end of the control stream against a backend that says what it is told to.
+//! Tests the leader's end of the control stream against a fake backend.
 
 use super::*;
 use coffer_fe_meta::catalog::cluster::Access;
@@ -18,14 +18,15 @@ use tonic::{Request, Response, Status, Streaming};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// A backend that registers, reports one tablet, and answers tasks; its first `breaks` streams end at the first task.
+/// A fake backend that registers, reports one tablet and answers tasks. Its first `breaks` streams end at the first
+/// task.
 #[derive(Clone, Default)]
 struct Fake {
     breaks: usize,
     streams: Arc<AtomicUsize>,
     said: Arc<Mutex<Vec<String>>>,
     tablet: u64,
-    /// Reads nothing behind the first Hello while this is set.
+    /// While this is set, the fake reads nothing after the first Hello.
     stalled: Arc<watch::Sender<bool>>,
 }
 
@@ -63,7 +64,7 @@ impl Fake {
                     if stream < self.breaks {
                         return;
                     }
-                    // Goes on until it is cancelled.
+                    // An upload runs until it is cancelled.
                     if matches!(task.work, Some(Work::Upload(_))) {
                         continue;
                     }
@@ -106,7 +107,7 @@ async fn start_with(fake: &Fake) -> (Meta, Backends, BackendId, Shutdown) {
     (meta, backends, backend, shutdown)
 }
 
-/// One more backend, which is up.
+/// Adds a backend and waits until it is up.
 async fn add(fake: &Fake, meta: &Meta, backends: &Backends) -> BackendId {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -115,18 +116,18 @@ async fn add(fake: &Fake, meta: &Meta, backends: &Backends) -> BackendId {
     let addresses = vec![("127.0.0.1".to_owned(), port)];
     let added = meta.propose(Command::AddBackends { addresses, now_ms: 1 }).await.unwrap();
     assert!(!matches!(added, Outcome::Refused { .. }));
-    // Ids grow.
+    // Ids increase, so the new backend is the last.
     let backend = meta.view(|state| *state.backends.keys().next_back().unwrap());
     until(backends, || backends.alive(backend)).await;
     backend
 }
 
-/// Wait for what the registry or the fake must come to.
+/// Waits until a condition on the registry or the fake holds.
 async fn until(backends: &Backends, holds: impl Fn() -> bool) {
     let mut changes = backends.changes();
     let wait = async {
         while !holds() {
-            // A change that the registry does not announce shows a little later.
+            // Also poll, for changes that the registry does not announce.
             let _ = tokio::time::timeout(Duration::from_millis(20), changes.changed()).await;
         }
     };
@@ -164,7 +165,7 @@ async fn a_task_survives_a_stream_that_breaks() {
 
 #[tokio::test]
 async fn what_nobody_claims_is_dropped_and_released() {
-    // The first id of a new cluster is that of the backend: no tablet has it.
+    // The backend gets a new cluster's first id, so no tablet in the catalog has that id.
     let fake = Fake { tablet: coffer_fe_meta::state::FIRST_ID, ..Fake::default() };
     let (_meta, backends, backend, _shutdown) = start_with(&fake).await;
     let wanted = ["drop [10001]".to_owned(), "release 9000".to_owned()];
@@ -208,7 +209,7 @@ async fn a_backend_that_reads_slowly_keeps_its_stream_and_hears_the_last_limit()
     fake.stalled.send_replace(true);
     let (meta, backends, backend, _shutdown) = start_with(&fake).await;
     create_repository(&meta).await;
-    // More than all buffers on the way hold.
+    // Send more than all buffers on the connection can hold.
     let long = "x".repeat(256 << 10);
     let tasks: Vec<_> = (0..150)
         .map(|at| {

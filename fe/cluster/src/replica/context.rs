@@ -18,7 +18,7 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// No table is held and no replica has moved yet.
+    /// Creates the state with no held tables and no moves.
     pub fn new(meta: Meta, backends: Backends, config: Arc<Config>) -> Replicas {
         Replicas { meta, backends, config, holds: Holds::default(), moved: Arc::default() }
     }
@@ -38,7 +38,7 @@ impl Replicas {
     }
 }
 
-/// One table whose backends are unreachable.
+/// A test fixture with one table whose backends are unreachable.
 #[cfg(test)]
 pub(super) async fn disconnected() -> coffer_stdx::Result<(Replicas, Meta)> {
     let (meta, config) = (super::fixtures::meta_with_table().await?, Arc::new(Config::default()));

@@ -1,7 +1,7 @@
-//! Tables whose loads wait a moment before they begin: their last copies are being made.
+//! Briefly blocks new loads into tables whose final replica copies are being made.
 //!
-//! In memory of the leader only. A leader that goes takes its holds along, and a load that began beside one only makes the
-//! exchange of replicas wait (`meta::apply::decommission`).
+//! Holds exist only in the leader's memory and are lost on fail-over. A load that slips past one merely delays the
+//! replica swap (`meta::apply::decommission`).
 
 use coffer_proto::ids::TableId;
 use std::collections::BTreeMap;
@@ -9,17 +9,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a load waits at most; then it begins anyway.
+/// Maximum wait for a hold, after which the load begins anyway.
 const WAIT_AT_MOST: Duration = Duration::from_secs(15);
 
-/// The tables held now.
+/// The tables whose new loads are currently blocked.
 #[derive(Debug, Clone)]
 pub struct Holds {
     patience: Duration,
     held: Arc<watch::Sender<BTreeMap<TableId, u32>>>,
 }
 
-/// Holds tables until it is dropped.
+/// A guard that blocks new loads into its tables until it is dropped.
 #[derive(Debug)]
 pub struct Hold {
     holds: Holds,
@@ -33,13 +33,12 @@ impl Default for Holds {
 }
 
 impl Holds {
-    /// Let no load into these tables begin.
+    /// Blocks new loads into these tables until the guard is dropped.
     pub fn hold(&self, tables: Vec<TableId>) -> Hold {
         self.held.send_modify(|held| tables.iter().for_each(|table| *held.entry(*table).or_default() += 1));
         Hold { holds: self.clone(), tables }
     }
 
-    /// Whether any table is held.
     #[cfg(test)]
     pub(super) fn holds_any(&self) -> bool {
         !self.held.borrow().is_empty()

@@ -1,16 +1,16 @@
-//! Which replicas are not what they should be, and from where they are made whole again.
+//! Detects damaged, missing and lagging replicas, and repairs them from healthy ones.
 //!
-//! A replica that reports itself bad is copied from a healthy one at once. One that is missing or behind is given the time
-//! from one look to the next, in which the publisher tells it again what it missed; when nothing has moved by then (its
-//! rows never arrived, or the load is forgotten), it is copied too. One that is behind while loads are on their way to it
-//! has longer ([`PATIENCE_LOOKS`]). Only replicas of living backends that have reported are judged, and only from sources
-//! at the visible version: as long as there is none, a bad replica stays as it is.
+//! A replica that reports itself bad is copied at once. A missing or lagging one gets until the next scan, during which
+//! the publisher resends what it missed. If it has not advanced by then (its rows never arrived, or the load is
+//! forgotten), it is copied too. A lagging replica with loads still being published gets longer
+//! ([`MAX_LAGGING_SCANS`]). Only replicas on live backends that have reported are considered, and only sources at the
+//! visible version; without a source, a bad replica is left as is.
 //!
-//! What a look finds waits for its turn, and the next copy begins as soon as one ends: a backend that lost its disks is
-//! whole again as fast as it can be copied to.
+//! Faults are queued, and the next copy starts as soon as one ends, so a backend that lost its disks is rebuilt at full
+//! copy speed.
 //!
-//! Nothing of it is durable. A new leader looks again; a copy that was under way ends with the stream of its leader, and a
-//! backend puts a copy in force as a whole or not at all.
+//! Nothing here is durable. A new leader scans again, a running copy ends with its leader's stream, and a backend
+//! installs a copy atomically.
 
 use super::sources::sources;
 use crate::backends::{Backends, Replica};
@@ -25,66 +25,64 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Copies at a time.
 const MAX_COPIES: usize = 32;
-/// Of those, onto one backend, and from one backend.
+/// Maximum concurrent copies to one backend, and from one backend.
 const MAX_COPIES_PER_BACKEND: usize = 4;
-/// A copy that takes longer is begun again.
+/// Timeout after which a copy is restarted.
 const COPY_WITHIN: Duration = Duration::from_secs(3_600);
-/// Looks after which a replica is copied that stays at one version although loads are on their way to it.
+/// Scans after which a replica that is stuck at one version is copied, even though loads are being published to it.
 const PATIENCE_LOOKS: u32 = 6;
-/// After a copy that failed.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// A replica: which tablet, where.
+/// Identifies a replica by tablet and backend.
 pub type Place = (TabletId, BackendId);
 
-/// A replica that is not what it should be.
+/// A replica that needs repair.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Fault {
     place: Place,
     table: TableId,
     partition: PartitionId,
-    /// What it should have.
+    /// The version that the replica should have.
     version: u64,
-    /// What it said.
+    /// The replica's reported state.
     found: Replica,
     /// Healthy replicas, the newest first.
     sources: Vec<BackendId>,
 }
 
-/// A copy that ended.
+/// The result of a repair copy.
 #[derive(Debug)]
 pub struct Ended {
     /// The replica.
     pub place: Place,
-    /// Whether it was repaired.
+    /// Whether the repair succeeded.
     pub result: Result<()>,
 }
 
-/// The repairs of this leader.
+/// This leader's replica repairs.
 #[derive(Debug, Default)]
 pub struct Repairs {
-    /// What the last look found, and how many looks before it found the same.
+    /// Each faulty replica's state at the last scan, and for how many earlier scans it was unchanged.
     suspects: HashMap<Place, (Replica, u32)>,
-    /// To be copied when there is room.
+    /// Faults waiting for a free copy slot.
     waiting: Vec<Fault>,
-    /// Where copies come from.
+    /// The source backend of each running copy.
     running: BTreeMap<Place, BackendId>,
     tasks: JoinSet<Ended>,
-    /// Not before.
+    /// The earliest retry time of each failed copy.
     after: HashMap<Place, Instant>,
 }
 
 impl Repairs {
-    /// Look for faults and begin to copy. `publishing` says whether loads of a table are on their way to a backend.
+    /// Scans for faults and starts copies. `publishing` says whether a table's loads are being published to a backend.
     pub fn look(&mut self, state: &State, backends: &Backends, publishing: impl Fn(TableId, BackendId) -> bool) {
         let faults = backends.look(|replica| faults(state, replica));
         self.judge(faults, Instant::now(), publishing);
         self.begin(state, backends);
     }
 
-    /// Begin as many copies as there is room for.
+    /// Starts as many queued copies as the limits allow.
     pub fn begin(&mut self, state: &State, backends: &Backends) {
         for fault in self.choose() {
             let address = |backend: &BackendId| state.backends.get(backend).map(|known| known.address());
@@ -93,7 +91,7 @@ impl Repairs {
             tracing::info!(%tablet, %backend, version, ?found, ?sources, "repairing a replica");
             let work =
                 v1::CloneTablet { tablet_id: tablet.0, table_id: table.0, partition_id: partition.0, version, sources };
-            // An id of its own each time: the same replica may need repair again.
+            // Use a new id each time, because the same replica may need repair again.
             let id = format!("clone/{tablet}/{}", backends.unique());
             let backends = backends.clone();
             self.tasks.spawn(async move {
@@ -104,7 +102,7 @@ impl Repairs {
         }
     }
 
-    /// Which faults are to be mended.
+    /// Queues the faults that are due for repair.
     fn judge(&mut self, mut faults: Vec<Fault>, now: Instant, publishing: impl Fn(TableId, BackendId) -> bool) {
         let before = std::mem::take(&mut self.suspects);
         for fault in &faults {
@@ -119,7 +117,7 @@ impl Repairs {
             let looks = self.suspects.get(&fault.place).map_or(0, |(_, looks)| *looks);
             let stuck = match fault.found {
                 Replica::Bad => true,
-                // No load can bring it back.
+                // Publishing a load cannot bring back a missing replica.
                 Replica::Missing => looks >= 1,
                 Replica::At(_) | Replica::Unknown if publishing(fault.table, fault.place.1) => looks >= PATIENCE_LOOKS,
                 Replica::At(_) | Replica::Unknown => looks >= 1,
@@ -129,7 +127,7 @@ impl Repairs {
         self.waiting = faults;
     }
 
-    /// The faults to mend now, each counted as running.
+    /// Takes the faults to repair now from the queue and marks them as running.
     fn choose(&mut self) -> Vec<Fault> {
         let (mut onto, mut from) = (HashMap::<BackendId, usize>::new(), HashMap::<BackendId, usize>::new());
         for ((_, backend), source) in &self.running {
@@ -142,7 +140,7 @@ impl Repairs {
             if room == 0 || *onto >= MAX_COPIES_PER_BACKEND {
                 return false;
             }
-            // The first source is the one that is used, as long as it works.
+            // Put a free source first: the backend uses the first one unless it fails.
             let free = |source: &BackendId| from.get(source).is_none_or(|busy| *busy < MAX_COPIES_PER_BACKEND);
             let Some(first) = fault.sources.iter().position(free) else { return false };
             fault.sources.rotate_left(first);
@@ -156,7 +154,7 @@ impl Repairs {
         chosen
     }
 
-    /// Wait for the end of a copy; `None` at once when none runs.
+    /// Waits for a copy to end. Returns `None` at once if none is running.
     pub async fn next(&mut self) -> Option<Ended> {
         let ended = self.tasks.join_next().await?;
         match ended {
@@ -164,7 +162,7 @@ impl Repairs {
                 self.end(&ended, Instant::now());
                 Some(ended)
             }
-            // A task that panicked: its place is found again once the leader changes.
+            // The task panicked. Its replica is not retried until the leader changes.
             Err(error) => {
                 tracing::error!(%error, "a repair panicked");
                 None
@@ -256,7 +254,7 @@ mod tests {
         assert!(found(&empty, [Missing, Missing, At(1)]).is_empty(), "an empty tablet is nowhere");
     }
 
-    /// One look, and what it begins to copy.
+    /// Runs one scan and returns the copies that it starts.
     fn looked(repairs: &mut Repairs, faults: Vec<Fault>, now: Instant, publishing: bool) -> Vec<Fault> {
         repairs.judge(faults, now, |_, _| publishing);
         repairs.choose()

@@ -1,11 +1,11 @@
-//! From which backends a replica can be copied. Pure.
+//! Finds the backends from which a replica can be copied. Pure.
 
 use crate::backends::Replica;
 use coffer_fe_meta::catalog::table::{FIRST_VERSION, Tablet};
 use coffer_proto::ids::{BackendId, TabletId};
 
-/// Healthy replicas of a tablet, the newest first; `None` when it takes one and there is none. Where the catalog knows of none,
-/// one that another of the `known` backends has kept is as good.
+/// A tablet's healthy replicas, newest first; `None` if a source is needed and there is none. If no replica in the
+/// catalog is healthy, a copy left on any other `known` backend is accepted.
 pub(super) fn sources(
     look: &dyn Fn(TabletId, BackendId) -> Replica,
     tablet: &Tablet,

@@ -11,9 +11,9 @@ use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Databases whose jobs are read for one page; those with a running job come first.
+/// Maximum databases whose jobs are read for one page. Those with a running job come first.
 const MAX_DATABASES: usize = 100;
-/// Damaged partitions that are named for one job.
+/// Maximum damaged partitions listed per job.
 const MAX_DAMAGED_PARTITIONS: usize = 20;
 
 #[derive(Debug, Clone, Copy)]
@@ -60,7 +60,7 @@ async fn content(visit: &Visit) -> Result<Markup> {
                 continue;
             }
             match visit.read(&sql::jobs(kind, database.get("DbName"))).await {
-                // It was dropped just now.
+                // The database was dropped in the meantime.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 read => tables.push((kind, read?)),
             }
@@ -142,7 +142,7 @@ struct Work {
     files: u64,
 }
 
-/// Joins `UnfinishedTasks`, as in `[1=5], [2=6]`, with `Progress`, as in `[1: 3/8]`.
+/// Summarizes a job's tasks per backend, by joining `UnfinishedTasks` (`[1=5], [2=6]`) with `Progress` (`[1: 3/8]`).
 fn by_backend(row: Row<'_>) -> BTreeMap<&str, Work> {
     let pairs = |column: &str, separator: &'static str| {
         row.get(column).split(", ").filter_map(move |item| item.trim_matches(['[', ']']).split_once(separator))

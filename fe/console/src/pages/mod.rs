@@ -9,11 +9,10 @@ pub(crate) mod restore;
 pub(crate) mod schedules;
 pub(crate) mod snapshot;
 
-/// Shown wherever a repository is needed and there is none.
+/// Example statement, shown wherever a repository is needed and there is none.
 const CREATE_REPOSITORY: &str = "CREATE REPOSITORY safe WITH S3 ON LOCATION \"s3://bucket/backups\"\n\
                                  PROPERTIES (\"s3.region\" = \"...\", \"s3.access_key\" = \"...\", \"s3.secret_key\" = \"...\");";
 
-/// The link to a snapshot's page.
 fn snapshot_url(repository: &str, label: &str, timestamp: &str) -> String {
     crate::fields::url("/snapshot", &[("repository", repository), ("label", label), ("timestamp", timestamp)])
 }

@@ -1,4 +1,4 @@
-//! Frontends, backends and brokers.
+//! The page that lists frontends, backends and brokers.
 
 use crate::cluster::Row;
 use crate::console::Visit;
@@ -11,7 +11,7 @@ struct Kind {
     title: &'static str,
     statement: &'static str,
     port: &'static str,
-    /// Shown besides host, port, `Alive` and `ErrMsg`; `None` for all.
+    /// Columns to show besides host, port, `Alive` and `ErrMsg`; `None` for all.
     columns: Option<&'static [&'static str]>,
 }
 
@@ -82,7 +82,7 @@ fn card(kind: &Kind, columns: &[String], row: Row<'_>) -> Markup {
     }
 }
 
-/// `MemoryUsed` as `Memory used`.
+/// Turns a column name such as `MemoryUsed` into the heading `Memory used`.
 fn heading(column: &str) -> String {
     let mut text = String::new();
     for letter in column.chars() {

@@ -12,7 +12,7 @@ use std::collections::HashSet;
 
 /// The field with the fingerprint of the plan that the operator saw.
 const CONFIRMED: &str = "confirmed";
-/// Rows of a plan that are shown.
+/// Maximum plan rows shown.
 const MAX_PLAN_ROWS: usize = 1_000;
 
 pub(crate) async fn review_or_submit(visit: Visit) -> Response {
@@ -33,7 +33,7 @@ async fn decide(visit: &Visit) -> Result<Response> {
     Ok(page.render(visit, Ok(review(visit, &statement, &plan, &fingerprint))))
 }
 
-/// Covers what is created, replaced and dropped. Sizes may change without another confirmation.
+/// Hashes the statement and the objects it creates, replaces and drops. Sizes may change without reconfirmation.
 fn fingerprint(statement: &str, plan: &Table) -> String {
     let mut hasher = blake3::Hasher::new();
     let cells = plan.rows().flat_map(|row| ["Action", "Type", "Table", "Partition"].map(|column| row.get(column)));

@@ -1,4 +1,4 @@
-//! Backup schedules.
+//! The page that lists backup schedules.
 
 use crate::cluster::{Row, Table};
 use crate::console::Visit;

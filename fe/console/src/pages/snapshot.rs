@@ -23,16 +23,16 @@ struct Details {
 #[derive(Debug, Deserialize)]
 struct Object {
     name: String,
-    /// `None` for a view.
+    /// Partition names; `None` for a view.
     partition_names: Option<Vec<String>>,
 }
 
-/// A POST comes back from the review, and carries the choices made so far.
+/// The snapshot page. A POST comes from the review page and carries the choices made so far.
 pub(crate) async fn page(visit: Visit) -> Response {
     with_error(&visit, None).await
 }
 
-/// The page again, with the choices of the form and the reason why they were refused.
+/// Renders the page with the form's choices and the error that rejected them.
 pub(super) async fn with_error(visit: &Visit, error: Option<&Error>) -> Response {
     let title = format!("Snapshot {}", visit.fields.get("label"));
     Page { section: Section::Repositories, title: &title, refresh: None }.render_form(

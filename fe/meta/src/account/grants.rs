@@ -1,5 +1,5 @@
-//! What an account or a role holds, as it is kept in the replicated state. Objects are named, not numbered: a grant may
-//! come before its table, and stays when the table is dropped and made again, as in MySQL.
+//! The grants of accounts and roles, as stored in the replicated state. Grants refer to objects by name, not id: as in
+//! MySQL, a grant may precede its table, and survives when the table is dropped and recreated.
 
 use super::Digests;
 use super::privilege::Privilege;
@@ -7,10 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Privileges.
 type Privileges = BTreeSet<Privilege>;
 
-/// On what a privilege is granted.
+/// The scope on which a privilege is granted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Scope {
     /// `*.*`
@@ -34,27 +33,27 @@ impl fmt::Display for Scope {
     }
 }
 
-/// Privileges by scope; no set in it is empty.
+/// Privileges by scope. The maps contain no empty sets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Grants {
-    /// On `*.*`.
+    /// Privileges on `*.*`.
     pub global: Privileges,
-    /// On databases, by name.
+    /// Privileges on databases, by name.
     pub databases: BTreeMap<String, Privileges>,
-    /// On tables, by the names of database and table.
+    /// Privileges on tables, by database and table name.
     pub tables: BTreeMap<String, BTreeMap<String, Privileges>>,
-    /// On resources, by name.
+    /// Privileges on resources, by name.
     pub resources: BTreeMap<String, Privileges>,
 }
 
 impl Grants {
-    /// These on `*.*`.
+    /// Create grants with these privileges on `*.*`.
     pub fn global(privileges: &[Privilege]) -> Grants {
         Grants { global: privileges.iter().copied().collect(), ..Grants::default() }
     }
 
-    /// Scopes with something granted.
+    /// Number of scopes with at least one privilege.
     pub fn len(&self) -> usize {
         let tables: usize = self.tables.values().map(BTreeMap::len).sum();
         usize::from(!self.global.is_empty()) + self.databases.len() + tables + self.resources.len()
@@ -65,7 +64,7 @@ impl Grants {
         self.len() == 0
     }
 
-    /// What is granted on exactly this scope.
+    /// The privileges granted on exactly this scope.
     pub fn on(&self, scope: &Scope) -> Option<&Privileges> {
         match scope {
             Scope::Global => Some(&self.global),
@@ -75,7 +74,7 @@ impl Grants {
         }
     }
 
-    /// Add.
+    /// Grant privileges on a scope.
     pub fn add(&mut self, scope: &Scope, privileges: &Privileges) {
         let held = match scope {
             Scope::Global => &mut self.global,
@@ -88,7 +87,7 @@ impl Grants {
         held.extend(privileges);
     }
 
-    /// Take away. False when none of them was held on exactly this scope; then nothing changed.
+    /// Revoke privileges. Returns false, and changes nothing, if none of them was granted on exactly this scope.
     pub fn remove(&mut self, scope: &Scope, privileges: &Privileges) -> bool {
         if self.on(scope).is_none_or(|held| held.is_disjoint(privileges)) {
             return false;
@@ -120,48 +119,49 @@ fn is(scope: &Scope, name: &str, table: Option<&str>) -> bool {
     }
 }
 
-/// A role that was made with CREATE ROLE.
+/// A role created with CREATE ROLE.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// What it holds.
+    /// The role's privileges.
     #[serde(default)]
     pub grants: Grants,
-    /// The id of the cluster that it was copied from. Later copies from that cluster replace or drop it.
+    /// The id of the cluster that the role was copied from. Later copies from that cluster replace or drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copied_from: Option<String>,
 }
 
-/// A user; digests only, never the password.
+/// A user account. Only password digests are stored.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
     /// SHA1(SHA1(password)); `None` for the empty password.
     pub sha1: Option<[u8; 20]>,
     /// SHA256(SHA256(password)); `None` for the empty password.
     pub sha256: Option<[u8; 32]>,
-    /// Written by versions without privileges: this user could do everything, and still can.
+    /// Set by builds that predate privileges: the user had full access, and keeps it.
     #[serde(default)]
     pub admin: bool,
-    /// What it holds itself.
+    /// Privileges granted directly to the user.
     #[serde(default)]
     pub grants: Grants,
-    /// Roles it has, by name.
+    /// The names of the user's roles.
     #[serde(default)]
     pub roles: BTreeSet<String>,
-    /// Tells it from earlier and later accounts of its name; those that a cluster begins with have none.
+    /// Distinguishes the account from earlier and later ones of the same name. A cluster's initial accounts have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The id of the cluster that it was copied from. Later copies from that cluster replace or drop it.
+    /// The id of the cluster that the account was copied from. Later copies from that cluster replace or drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copied_from: Option<String>,
 }
 
 impl User {
-    /// What a session keeps of the account under this key, `eve@10.%#10042`. It fits no namesake that is made later.
+    /// The account identity that a session stores, such as `eve@10.%#10042`. It does not match a later account of the
+    /// same name.
     pub fn ticket(&self, key: &str) -> String {
         self.id.map_or_else(|| key.to_owned(), |id| format!("{key}#{id}"))
     }
 
-    /// What is kept of the password.
+    /// The password digests.
     pub fn digests(&self) -> Digests {
         Digests { sha1: self.sha1, sha256: self.sha256 }
     }
@@ -171,13 +171,13 @@ impl User {
         self.digests() != Digests::default()
     }
 
-    /// Another password.
+    /// Replace the password digests.
     pub fn set_password(&mut self, digests: Digests) {
         (self.sha1, self.sha256) = (digests.sha1, digests.sha256);
     }
 }
 
-/// Digests stay out.
+/// Omits the password digests.
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("User").field("grants", &self.grants).field("roles", &self.roles).finish_non_exhaustive()

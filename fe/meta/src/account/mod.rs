@@ -1,8 +1,8 @@
-//! Accounts: who may log in from where, what they hold, and what that lets them do. Pure data and pure decisions.
+//! Accounts: who may log in from where, their privileges, and what those allow. Pure.
 //!
-//! An account is a user name and a host pattern, `'eve'@'10.%'`; one person may have several, and the one that matches the
-//! client's address best is used. What an account holds comes from its own grants and from its roles. Nothing here reads a
-//! clock or a socket: the same questions give the same answers on every frontend.
+//! An account is a user name and a host pattern, such as `'eve'@'10.%'`. A user may have several, and the best match
+//! for the client's address is used. An account's privileges come from its own grants and its roles. Nothing here reads
+//! a clock or socket, so every frontend reaches the same decisions.
 //!
 //! Modules, bottom to top: `pattern`, `privilege` | `grants` | `rights` | this file.
 
@@ -24,24 +24,23 @@ use std::fmt;
 
 /// The host pattern that matches every address.
 pub const ANY_HOST: &str = "%";
-/// The account that can neither be dropped nor lose what it holds.
+/// The account that cannot be dropped or lose its privileges.
 pub const ROOT: &str = "root";
-/// What a user's or role's name may look like.
+/// The pattern of valid user and role names.
 pub const NAME_PATTERN: &str = "^[a-zA-Z][a-zA-Z0-9._-]{0,63}$";
-/// Longest host pattern, bytes.
 const MAX_HOST_BYTES: usize = 255;
 
-/// `'user'@'host'`.
+/// An account name, `'user'@'host'`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AccountName {
-    /// The user.
+    /// The user name.
     pub user: String,
     /// A pattern of addresses: `%` and `_` as in LIKE, or `localhost`.
     pub host: String,
 }
 
 impl AccountName {
-    /// An account, with names checked.
+    /// Create an account name, validating the user and host.
     pub fn new(user: &str, host: &str) -> Result<AccountName> {
         check_name("user", user)?;
         let printable = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".:%_-".contains(&byte));
@@ -53,24 +52,24 @@ impl AccountName {
         Ok(AccountName { user: user.to_owned(), host: host.to_owned() })
     }
 
-    /// The key in the replicated state: the name alone where the host is any.
+    /// The account's key in the replicated state: `user@host`, or just `user` if the host is `%`.
     pub fn key(&self) -> String {
         if self.host == ANY_HOST { self.user.clone() } else { format!("{}@{}", self.user, self.host) }
     }
 
-    /// From a key.
+    /// Parse the result of [`AccountName::key`].
     pub fn from_key(key: &str) -> AccountName {
         let (user, host) = key.split_once('@').unwrap_or((key, ANY_HOST));
         AccountName { user: user.to_owned(), host: host.to_owned() }
     }
 
-    /// Whether the host is the name of a machine, which no client has: clients are known by their addresses.
+    /// Whether the host is a host name. Such an account never matches, because clients are identified by address.
     pub fn comes_from_a_name(&self) -> bool {
         let is_name = self.host.chars().any(|c| c.is_ascii_alphabetic()) && !self.host.contains(':');
         is_name && !self.host.eq_ignore_ascii_case("localhost")
     }
 
-    /// Whether this is the account that is always there.
+    /// Whether this is the built-in root account.
     pub fn is_root(&self) -> bool {
         self.user == ROOT && self.host == ANY_HOST
     }
@@ -82,7 +81,7 @@ impl fmt::Display for AccountName {
     }
 }
 
-/// Names of users and roles.
+/// Validate a user or role name.
 pub fn check_name(what: &str, name: &str) -> Result<()> {
     let rest = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.len() <= 64 && name.bytes().all(rest) {
@@ -91,7 +90,7 @@ pub fn check_name(what: &str, name: &str) -> Result<()> {
     Err(Error::invalid(format!("Incorrect {what} name '{name}'. The name must match '{NAME_PATTERN}'")))
 }
 
-/// Who gets or loses a privilege.
+/// The target of a GRANT or REVOKE.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Grantee {
     /// An account.
@@ -109,7 +108,7 @@ impl fmt::Display for Grantee {
     }
 }
 
-/// What is kept of a password; both absent for the empty one. Does not print.
+/// The stored digests of a password; both are absent for the empty password. Redacted when printed.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digests {
     /// SHA1(SHA1(password)), for `mysql_native_password`.
@@ -119,7 +118,7 @@ pub struct Digests {
 }
 
 impl Digests {
-    /// Those of a password.
+    /// Compute the digests of a password.
     pub fn of(password: &NewPassword) -> Digests {
         match password {
             NewPassword::Clear(text) if text.reveal().is_empty() => Digests::default(),
@@ -134,7 +133,7 @@ impl Digests {
         }
     }
 
-    /// Whether this is the password.
+    /// Whether `password` matches these digests.
     pub fn accept(&self, password: &str) -> bool {
         match (self.sha256, self.sha1) {
             (Some(digest), _) => coffer_mysql::sha2_digest(password.as_bytes()) == digest,
@@ -150,17 +149,17 @@ impl fmt::Debug for Digests {
     }
 }
 
-/// A password as a statement gives it.
+/// A password as specified in a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NewPassword {
-    /// The password itself.
+    /// A cleartext password.
     Clear(Secret),
-    /// `*` and 40 hexadecimal digits: SHA1(SHA1(password)), as old tools hand it around.
+    /// `*` and 40 hexadecimal digits: SHA1(SHA1(password)), as older tools pass it.
     Native([u8; 20]),
 }
 
 impl NewPassword {
-    /// A text where a digest is meant: `*` and 40 hexadecimal digits.
+    /// Parse a password digest: `*` and 40 hexadecimal digits.
     pub fn from_digest(text: &str) -> Option<NewPassword> {
         let digits = text.strip_prefix('*').filter(|digits| digits.len() == 40 && digits.is_ascii())?;
         let mut digest = [0; 20];
@@ -171,14 +170,14 @@ impl NewPassword {
     }
 }
 
-/// Whom a question is about: a session, or a request over HTTP.
+/// The identity of a client: a session or an HTTP request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Who {
     /// The user, as authenticated.
     pub user: String,
     /// The address of the client, without its port.
     pub host: String,
-    /// The [`User::ticket`] of the account that the password was checked against; without it the best match counts.
+    /// The [`User::ticket`] of the authenticated account; if absent, the best match is used.
     pub account: Option<String>,
 }
 
@@ -188,18 +187,18 @@ impl Who {
         self.account.as_deref()?.split('#').next()
     }
 
-    /// `'user'@'host'` as errors name somebody.
+    /// The client as `'user'@'host'`, for error messages.
     pub fn name(&self) -> String {
         format!("'{}'@'{}'", self.user, self.host)
     }
 }
 
-/// The account of `user` that matches a client's address best: an exact address first, then the longest literal beginning.
+/// The account of `user` that best matches a client's address: an exact address first, then the longest literal prefix.
 pub fn best_match<'a>(users: &'a BTreeMap<String, User>, user: &str, host: &str) -> Option<(&'a str, &'a User)> {
     if user.contains('@') {
         return None;
     }
-    // '@' sorts right before 'A', so this range holds every account of the user with a host of its own.
+    // '@' sorts right before 'A', so this range holds all of the user's accounts with a specific host.
     let with_host = users.range(format!("{user}@")..format!("{user}A"));
     let ranked = with_host.filter_map(|(key, account)| {
         let rank = host_rank(&key[user.len() + 1..], host)?;

@@ -1,4 +1,4 @@
-//! LIKE, and patterns of hosts.
+//! Matching of LIKE patterns and host patterns.
 
 use std::convert::identity;
 
@@ -7,12 +7,12 @@ pub fn like(pattern: &str, text: &str) -> bool {
     matches(&pieces(pattern, lower), text, lower)
 }
 
-/// The same where case does matter, as in labels.
+/// A case-sensitive [`like`], as used for labels.
 pub fn like_exactly(pattern: &str, text: &str) -> bool {
     matches(&pieces(pattern, identity), text, identity)
 }
 
-/// What tells which texts match a LIKE pattern, which it reads once; without a pattern all do.
+/// Compile a LIKE pattern into a matcher. Without a pattern, everything matches.
 pub fn chooser(pattern: Option<&str>) -> impl Fn(&str) -> bool + use<> {
     let pattern = pattern.map(|pattern| pieces(pattern, lower));
     move |text| pattern.as_ref().is_none_or(|pattern| matches(pattern, text, lower))
@@ -22,10 +22,10 @@ fn lower(c: char) -> char {
     c.to_ascii_lowercase()
 }
 
-/// Pattern and text are compared as `read` makes their letters.
+/// Match `text` against a parsed pattern; `read` normalizes each character.
 fn matches(pattern: &[Piece], text: &str, read: fn(char) -> char) -> bool {
     let text: Vec<char> = text.chars().map(read).collect();
-    // Greedy with one point to come back to: the last `%`. Linear in practice, pattern times text at worst.
+    // Greedy matching that backtracks only to the last `%`. Linear in practice, O(pattern * text) at worst.
     let (mut p, mut t, mut back) = (0, 0, None);
     while t < text.len() {
         match pattern.get(p) {
@@ -68,7 +68,7 @@ fn pieces(pattern: &str, read: fn(char) -> char) -> Vec<Piece> {
     pieces
 }
 
-/// How closely a host pattern describes an address: the larger the closer, `None` when it does not match.
+/// How specifically a host pattern matches an address: larger is more specific, and `None` is no match.
 pub(super) fn host_rank(pattern: &str, host: &str) -> Option<(bool, usize)> {
     let local = pattern.eq_ignore_ascii_case("localhost") && matches!(host, "127.0.0.1" | "::1");
     let literal = pattern.find(['%', '_']).unwrap_or(pattern.len());

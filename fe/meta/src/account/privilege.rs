@@ -1,16 +1,16 @@
-//! The privileges.
+//! The privileges that can be granted.
 
 use serde::{Deserialize, Serialize};
 
-/// What may be granted.
+/// A privilege that can be granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Privilege {
-    /// Add and remove machines of the cluster. Nothing else implies it.
+    /// Add and remove cluster nodes. No other privilege implies it.
     Node,
     /// Everything but [`Privilege::Node`]. Backups, restores and repositories need it.
     Admin,
-    /// Pass on what one holds.
+    /// Grant one's own privileges to others.
     Grant,
     /// Read rows.
     Select,
@@ -22,12 +22,12 @@ pub enum Privilege {
     Create,
     /// Drop databases and tables.
     Drop,
-    /// Use a resource; elsewhere it lets nobody do anything.
+    /// Use a resource; it has no effect on other scopes.
     Usage,
 }
 
 impl Privilege {
-    /// All of them, in the order SHOW GRANTS prints.
+    /// All privileges, in the order that SHOW GRANTS prints them.
     pub const ALL: [Privilege; 9] = [
         Privilege::Node,
         Privilege::Admin,
@@ -40,11 +40,11 @@ impl Privilege {
         Privilege::Usage,
     ];
 
-    /// What GRANT ALL grants: those that work on data.
+    /// The data privileges, which GRANT ALL grants.
     pub const OF_ALL: [Privilege; 5] =
         [Privilege::Select, Privilege::Load, Privilege::Alter, Privilege::Create, Privilege::Drop];
 
-    /// As errors name it.
+    /// The name used in error messages.
     pub fn name(self) -> &'static str {
         match self {
             Privilege::Node => "NODE",
@@ -59,21 +59,21 @@ impl Privilege {
         }
     }
 
-    /// As SHOW GRANTS prints it.
+    /// The name that SHOW GRANTS prints.
     pub fn shown(self) -> String {
         let mut text = self.name().to_ascii_lowercase();
         text[..1].make_ascii_uppercase();
         text + "_priv"
     }
 
-    /// From `SELECT`, `select_priv` and the like.
+    /// Parse a name such as `SELECT` or `select_priv`.
     pub fn from_word(word: &str) -> Option<Privilege> {
         let word = word.to_ascii_uppercase();
         let plain = word.strip_suffix("_PRIV").unwrap_or(&word);
         Privilege::ALL.into_iter().find(|privilege| privilege.name() == plain)
     }
 
-    /// Whether it makes sense only on `*.*`.
+    /// Whether the privilege applies only to `*.*`.
     pub fn is_global_only(self) -> bool {
         matches!(self, Privilege::Node | Privilege::Admin)
     }

@@ -1,6 +1,7 @@
-//! What somebody may do: the sum of an account's grants and those of its roles, and the questions asked of it.
+//! Effective privileges: the union of an account's grants and those of its roles, and the checks against them.
 //!
-//! A privilege on `*.*` holds everywhere, one on a database for its tables. ADMIN stands for every privilege but NODE.
+//! A privilege on `*.*` applies everywhere, and one on a database applies to its tables. ADMIN implies every privilege
+//! except NODE.
 
 use super::grants::{Grants, Role, Scope, User};
 use super::privilege::Privilege;
@@ -10,7 +11,7 @@ use std::sync::LazyLock;
 static OPERATOR: LazyLock<Grants> = LazyLock::new(|| Grants::global(&[Privilege::Node, Privilege::Admin]));
 static ADMIN: LazyLock<Grants> = LazyLock::new(|| Grants::global(&[Privilege::Admin]));
 
-/// The roles that every cluster has and nobody can change: `operator` (NODE and ADMIN) and `admin` (ADMIN).
+/// The immutable roles that every cluster has: `operator` (NODE and ADMIN) and `admin` (ADMIN).
 pub fn built_in_role(name: &str) -> Option<&'static Grants> {
     match name {
         "operator" => Some(&OPERATOR),
@@ -19,14 +20,14 @@ pub fn built_in_role(name: &str) -> Option<&'static Grants> {
     }
 }
 
-/// Everything that somebody holds.
+/// The effective privileges of an account or role.
 #[derive(Debug, Clone)]
 pub struct Rights<'a> {
     parts: Vec<&'a Grants>,
 }
 
 impl<'a> Rights<'a> {
-    /// Of an account. `root` is the one that always holds everything.
+    /// The privileges of an account. Root always has all of them.
     pub fn of(user: &'a User, is_root: bool, roles: &'a BTreeMap<String, Role>) -> Rights<'a> {
         let mut parts = vec![&user.grants];
         if is_root || user.admin {
@@ -37,35 +38,35 @@ impl<'a> Rights<'a> {
         Rights { parts }
     }
 
-    /// Of a role alone.
+    /// The privileges of a single role.
     pub fn of_role(name: &str, roles: &'a BTreeMap<String, Role>) -> Option<Rights<'a>> {
         let grants = built_in_role(name).or_else(|| roles.get(name).map(|role| &role.grants))?;
         Some(Rights { parts: vec![grants] })
     }
 
-    /// Of an account that holds nothing.
+    /// No privileges.
     pub fn none() -> Rights<'static> {
         Rights { parts: Vec::new() }
     }
 
-    /// The grants it is made of.
+    /// The grants that these privileges consist of.
     pub fn parts(&self) -> &[&'a Grants] {
         &self.parts
     }
 
-    /// On everything.
+    /// Whether the privilege is held globally.
     pub fn holds(&self, privilege: Privilege) -> bool {
         let on_all = |wanted: Privilege| self.parts.iter().any(|grants| grants.global.contains(&wanted));
         on_all(privilege) || (privilege != Privilege::Node && on_all(Privilege::Admin))
     }
 
-    /// On a database as a whole.
+    /// Whether the privilege is held on a whole database.
     pub fn holds_on_database(&self, privilege: Privilege, database: &str) -> bool {
         let here = |grants: &&Grants| grants.databases.get(database).is_some_and(|held| held.contains(&privilege));
         self.holds(privilege) || self.parts.iter().any(here)
     }
 
-    /// On a table.
+    /// Whether the privilege is held on a table.
     pub fn holds_on_table(&self, privilege: Privilege, database: &str, table: &str) -> bool {
         let here = |grants: &&Grants| {
             let held = grants.tables.get(database).and_then(|tables| tables.get(table));
@@ -74,7 +75,7 @@ impl<'a> Rights<'a> {
         self.holds_on_database(privilege, database) || self.parts.iter().any(here)
     }
 
-    /// On a scope, whatever it is.
+    /// Whether the privilege is held on `scope`.
     pub fn holds_on(&self, privilege: Privilege, scope: &Scope) -> bool {
         match scope {
             Scope::Global => self.holds(privilege),
@@ -88,7 +89,7 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// Whether the database is shown: something is held on it or on a table of it.
+    /// Whether the database is visible, through a privilege on it or on one of its tables.
     pub fn sees_database(&self, database: &str) -> bool {
         let here = |grants: &&Grants| {
             grants.databases.get(database).is_some_and(|held| held.iter().any(shows))
@@ -97,7 +98,7 @@ impl<'a> Rights<'a> {
         self.sees_everything() || self.parts.iter().any(here)
     }
 
-    /// Whether the table is shown: something is held on it or on its database.
+    /// Whether the table is visible, through a privilege on it or on its database.
     pub fn sees_table(&self, database: &str, table: &str) -> bool {
         let here = |grants: &&Grants| {
             let on_table = grants.tables.get(database).and_then(|tables| tables.get(table));
@@ -107,13 +108,13 @@ impl<'a> Rights<'a> {
         self.sees_everything() || self.parts.iter().any(here)
     }
 
-    /// Whether every database and table is shown.
+    /// Whether all databases and tables are visible.
     pub fn sees_everything(&self) -> bool {
         self.parts.iter().any(|grants| grants.global.iter().any(shows))
     }
 }
 
-/// NODE is about machines and USAGE about nothing: neither shows data.
+/// Whether a privilege makes objects visible. NODE and USAGE do not concern data.
 fn shows(privilege: &Privilege) -> bool {
     !matches!(privilege, Privilege::Node | Privilege::Usage)
 }

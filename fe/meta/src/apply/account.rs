@@ -1,4 +1,4 @@
-//! Users, roles and what they hold.
+//! Applies changes to users, roles and grants.
 
 use crate::access::unknown;
 use crate::account::{AccountName, Digests, Grantee, Grants, Privilege, Scope, User, built_in_role};
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 pub(super) fn change(state: &mut State, change: &AccountChange) -> Result<Outcome> {
     let outcome = apply(state, change)?;
-    // A local change detaches a copied account from its original, so that no later copy undoes the change.
+    // A local change detaches a copied account from its source cluster, so that a later copy does not undo it.
     if let Some(origin) = origin_of_changed(state, change) {
         *origin = None;
     }
@@ -123,7 +123,6 @@ fn changeable(role: &str, operation: &str) -> Result<()> {
     }
 }
 
-/// What somebody holds, to be changed.
 fn grants<'a>(state: &'a mut State, grantee: &Grantee, operation: &str) -> Result<&'a mut Grants> {
     match grantee {
         Grantee::User(name) => user(state, name, operation).map(|user| &mut user.grants),

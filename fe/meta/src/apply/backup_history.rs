@@ -22,7 +22,7 @@ pub(super) fn after_step(state: &mut State, id: JobId) {
     {
         let mut partitions: BTreeSet<&PartitionId> =
             database.tables.values().flat_map(|table| table.partitions.keys()).collect();
-        // RECOVER can bring these back.
+        // Include partitions in the recycle bin, which RECOVER can bring back.
         for entry in state.bin.values() {
             match &entry.what {
                 Dropped::Table { table, .. } => partitions.extend(table.partitions.keys()),

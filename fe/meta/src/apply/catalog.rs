@@ -1,4 +1,4 @@
-//! Databases and tables.
+//! Applies changes to databases and tables.
 
 use crate::catalog::database::Database;
 use crate::catalog::map::Map;
@@ -38,7 +38,7 @@ pub(super) fn drop_database(state: &mut State, db: DbId) -> Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// With what is dropped for good goes what was dropped in it before: nobody could bring that back any more.
+/// When a database or table is dropped permanently, erase its now unrecoverable children from the recycle bin.
 fn forget_all_of(state: &mut State, db: DbId, table: Option<TableId>) {
     if state.rules >= feature_version::WHOLE_BIN {
         state.bin.retain(|_, entry| match (&entry.what, table) {
@@ -103,7 +103,7 @@ pub(super) fn drop_table(state: &mut State, db: DbId, table: TableId) -> Result<
     Ok(Outcome::Done)
 }
 
-/// New partition ids too: a load that was open keeps the old ones and is refused at its commit.
+/// Truncate partitions. They get new ids too, so a load that is still open has the old ids and fails at commit.
 pub(super) fn truncate(
     state: &mut State,
     (db, table): (DbId, TableId),
@@ -205,7 +205,7 @@ pub(super) fn check_placement(state: &State, placement: &Placement) -> Result<()
     Ok(())
 }
 
-/// Refuse a change of a table that a restore will change or drop.
+/// Reject a change to a table that a restore will change or drop.
 pub(super) fn free_of_restore(state: &State, table: &Table) -> Result<()> {
     let state_of = format!("Table[{}]'s state(RESTORE) is not NORMAL. Do not allow doing ALTER ops", table.name);
     let mut running = state.restores.values().filter(|job| !job.state.is_over());
@@ -220,7 +220,6 @@ pub(super) fn free_of_restore(state: &State, table: &Table) -> Result<()> {
     not_restored(state, table, &state_of)
 }
 
-/// Refuse to drop such a table.
 pub(super) fn free_to_drop(state: &State, table: &Table) -> Result<()> {
     not_restored(state, table, &format!("The table [{}]'s state is RESTORE, it cannot be dropped", table.name))
 }
@@ -235,7 +234,7 @@ fn not_restored(state: &State, table: &Table, what: &str) -> Result<()> {
     }
 }
 
-/// Refuse a name that a restore is about to take.
+/// Reject a table name that a running restore will create.
 pub(super) fn free_name(state: &State, db: DbId, name: &str) -> Result<()> {
     match state.restore_creating(db, name) {
         Some(job) => Err(Error::conflict(format!(
@@ -263,7 +262,8 @@ pub(super) fn known_table_mut(state: &mut State, db: DbId, table: TableId) -> Re
     known_database_mut(state, db)?.tables.get_mut(&table).ok_or_else(|| error::unknown_table(&table.to_string()))
 }
 
-/// After TRUNCATE: a table without rows, in the recycle bin either, stores no DELETE, so its key columns may be renamed again.
+/// After TRUNCATE, allow renaming key columns again if the table has no rows, and thus no stored DELETE, either live or
+/// in the recycle bin.
 fn forget_deletes(state: &mut State, db: DbId, table: TableId) -> Result<()> {
     let is_empty = known_table(state, db, table)?.partitions.values().all(|one| one.committed_version == FIRST_VERSION);
     let in_bin = state.bin.values().any(|entry| entry.what.place().1 == Some(table));
@@ -286,7 +286,7 @@ mod tests {
         let mut sample = Sample::new();
         let twice = Command::CreateDatabase { name: "db".to_owned() };
         assert_eq!(sample.refused(&twice).number(), 1007);
-        // Case matters.
+        // Database names are case-sensitive.
         sample.create(&Command::CreateDatabase { name: "DB".to_owned() });
         let transaction = sample.begin("l");
         let job = sample.backup();
@@ -296,7 +296,7 @@ mod tests {
         sample.ok(&Command::CancelJob { job, error, now_ms: 1 });
         sample.ok(&drop);
         assert!(!sample.state.transactions.contains_key(&transaction));
-        // The job still owns snapshots: its record goes when they are gone.
+        // The job still owns snapshots, so its record stays until they are cleaned up.
         assert!(sample.state.backups.contains_key(&job));
         sample.ok(&Command::JobCleaned { job });
         assert!(sample.state.backups.is_empty());

@@ -1,4 +1,4 @@
-//! Bootstrap, backends, brokers, repositories and users.
+//! Applies bootstrap, and changes to backends, brokers, repositories and users.
 
 use crate::catalog::cluster::{Access, Backend, Repository, User};
 use crate::command::{NewRepository, Outcome};
@@ -65,7 +65,7 @@ pub(super) fn add_brokers(state: &mut State, name: &str, addresses: &[String]) -
     Ok(Outcome::Done)
 }
 
-/// Without addresses the whole name goes; with all of them it stays known and empty.
+/// Drop brokers. An empty `addresses` drops the name itself; listing all addresses leaves the name with none.
 pub(super) fn drop_brokers(state: &mut State, name: &str, addresses: &[String]) -> Result<Outcome> {
     let group = state.brokers.get_mut(name).ok_or_else(|| Error::not_found(format!("Unknown broker name({name})")))?;
     if let Some(address) = addresses.iter().find(|address| !group.addresses.contains(address)) {
@@ -207,7 +207,7 @@ mod tests {
         let many: Vec<String> = (0..limits::MAX_BROKERS).map(|n| format!("m{n}:1")).collect();
         let many = Command::AddBrokers { name: "many".to_owned(), addresses: many };
         sample.refuses(&many, ErrorKind::Limit, "at most");
-        // Without an address the name stays known, and is as good as none for a repository.
+        // A broker name without addresses still exists, but a repository cannot use it.
         sample.ok(&drop("br", &["h:8000", "i:8000"]));
         assert!(sample.state.brokers["br"].addresses.is_empty());
         let error = sample.refused(&Command::CreateRepository(new_repository("r2")));
@@ -234,7 +234,7 @@ mod tests {
         let mut free = Sample::new();
         free.ok(&drop(free.repository, false));
         assert!(free.state.repositories.is_empty());
-        // A cancelled job is given time to clean up, but not for ever.
+        // A cancelled job gets a limited time to clean up.
         let error = crate::catalog::job::JobError { kind: "CANCELLED".to_owned(), message: "user".to_owned() };
         sample.ok(&Command::CancelJob { job, error, now_ms: 1 });
         sample.refuses(&drop(sample.repository, false), ErrorKind::Conflict, "is being cleaned up in this repository");

@@ -1,4 +1,4 @@
-//! ALTER TABLE: columns, indexes, comments; and a table that takes the place of another.
+//! Applies ALTER TABLE changes to columns, indexes and comments, and REPLACE WITH TABLE.
 
 use super::catalog::{free_of_restore, known_database, known_table, known_table_mut, set_properties};
 use super::partition::take_name;
@@ -20,7 +20,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
     if before.past.seen() != change.seen {
         return Err(Error::conflict(format!("table '{}' was changed concurrently; try again", known.name)));
     }
-    // Its conditions name key columns, and it came behind the look of whoever renames one.
+    // DELETE conditions name key columns, and a DELETE may have committed after the rename was checked.
     let keys = |schema: &Schema| {
         schema.columns.iter().filter(|column| column.key).map(|column| column.name.clone()).collect::<Vec<_>>()
     };
@@ -49,7 +49,7 @@ pub(super) fn change(state: &mut State, change: &TableChange) -> Result<Outcome>
     Ok(Outcome::Done)
 }
 
-/// A merge of rowsets leaves out columns that are gone; a backup that has them still needs them.
+/// Reject dropping columns during a backup: compaction would omit columns that the backup still needs.
 fn free_of_backup(state: &State, table: &Table) -> Result<()> {
     let mut running = state.backups.values().filter(|job| !job.state.is_over() && !job.metadata_only);
     match running.find(|job| job.tables.iter().any(|pinned| pinned.id == table.id)) {
@@ -62,7 +62,7 @@ fn free_of_backup(state: &State, table: &Table) -> Result<()> {
     }
 }
 
-/// `with` gets the name of `table`, which gets the other name, or goes to the recycle bin.
+/// Give `with` the name of `table`. If `swap`, `table` gets the other name; otherwise it moves to the recycle bin.
 pub(super) fn replace(
     state: &mut State,
     db: DbId,
@@ -118,13 +118,13 @@ mod tests {
         let past = &sample.table().schema.past;
         assert_eq!((past.changes, past.changed_ms, sample.table().properties["a"].as_str()), (1, 50, "1"));
         sample.refuses(&add, ErrorKind::Conflict, "changed concurrently");
-        // A DELETE that came first keeps the names of keys.
+        // An earlier DELETE prevents renaming a key column.
         let rename = changing(&sample, 60, |schema| schema.rename_column(0, "renamed"));
         let (db, table) = (sample.db, sample.table);
         let known = sample.state.databases.get_mut(&db).and_then(|db| db.tables.get_mut(&table)).unwrap();
         known.had_deletes = true;
         sample.refuses(&rename, ErrorKind::Conflict, "a concurrent DELETE");
-        // Properties alone change no file's columns; the time always goes on.
+        // A property-only change does not count as a column change, but the change time always increases.
         let same = changing(&sample, 10, |_| ());
         sample.ok(&same);
         assert_eq!((sample.table().schema.past.changes, sample.table().schema.past.changed_ms), (1, 51));

@@ -1,11 +1,12 @@
-//! Replicas leave backends that are to leave, or that are lost.
+//! Moves replicas off decommissioned or lost backends.
 //!
-//! A copy is exchanged for a replica only when nothing was loaded since it was made: the partition's visible version is the
-//! copied one, nothing committed waits to become visible, and no load into the table is open, since its rows are on their
-//! way to the old places. So every row that was acknowledged is in the copy, and none is acknowledged for a place that
-//! is gone. What does not fit is passed over, and whoever leads sees it and copies again. A load that is committed may wait
-//! for a lost replica to become visible; then the copy has the committed version, and makes it visible. What is in the recycle bin
-//! is copied at the committed version, too.
+//! A copy replaces a replica only if nothing was loaded since it was made: the copy has the partition's visible
+//! version, no commit is waiting to become visible, and the table has no open load, which would still write to the old
+//! replicas. So the copy has every acknowledged row, and no row is acknowledged on a removed replica. Swaps that fail
+//! these checks are skipped, and the leader copies again.
+//!
+//! A committed load may be waiting for a lost replica; the copy then has the committed version and lets the load become
+//! visible. Partitions in the recycle bin are also copied at the committed version.
 
 use crate::catalog::recycle_bin::Dropped;
 use crate::catalog::table::Partition;
@@ -62,11 +63,11 @@ fn swap(state: &mut State, swaps: &[ReplicaSwap], together: bool) -> Result<Outc
     Ok(Outcome::Done)
 }
 
-/// Tables into which something is loaded.
+/// Tables with loads in progress.
 struct Busy {
-    /// Rows may be on their way.
+    /// Tables with open transactions.
     open: BTreeSet<TableId>,
-    /// Those, and what is committed and not visible.
+    /// Tables with open or unpublished transactions.
     unsettled: BTreeSet<TableId>,
 }
 
@@ -83,14 +84,14 @@ impl Busy {
     }
 }
 
-/// Where a partition is.
+/// A partition's location: a database or a recycle bin entry.
 #[derive(Debug, Clone, Copy)]
 enum Place {
     Table(DbId),
     Bin(u64),
 }
 
-/// Where the replica is, if the copy may take its place now.
+/// The location of the replica's partition, if the copy may replace the replica now.
 fn fits(state: &State, swap: &ReplicaSwap, busy: &Busy) -> Option<Place> {
     let leaves = swap.adds() || swap.lost || state.backends.get(&swap.from)?.decommissioned;
     let stays = !state.backends.get(&swap.to)?.decommissioned;
@@ -165,7 +166,7 @@ mod tests {
         Command::Drain(DrainChange::Decommission { backends: backends.to_vec(), on })
     }
 
-    /// Exchange the replicas that the first backend holds of a partition for copies on the third, at this version.
+    /// Swaps that move a partition's replicas from the first backend to copies on the third, at `version`.
     fn swaps(sample: &Sample, name: &str, version: u64) -> Vec<ReplicaSwap> {
         let partition = sample.table().partition(name).unwrap();
         let (from, to) = (sample.backends[0], sample.backends[2]);
@@ -186,7 +187,7 @@ mod tests {
         sample.ok(&Command::Drain(DrainChange::Swap { swaps, together }));
     }
 
-    /// Replicas that tables have on the first backend.
+    /// Number of table replicas left on the first backend.
     fn left(sample: &Sample) -> u64 {
         sample.state.leftovers(sample.backends[0]).replicas
     }

@@ -44,7 +44,7 @@ impl Sample {
         created(&mut self.state, command)
     }
 
-    /// The refusal of a command, which must leave the state as it was.
+    /// Apply a command that must fail without changing the state, and return its error.
     pub(super) fn refused(&mut self, command: &Command) -> Error {
         let before = self.state.clone();
         let outcome = apply(&mut self.state, command);
@@ -52,7 +52,7 @@ impl Sample {
         outcome.into_result().expect_err("should be refused")
     }
 
-    /// As above, where the kind and a part of the text are known.
+    /// Like `refused`, but also checks the error's kind and that its message contains `text`.
     pub(super) fn refuses(&mut self, command: &Command, kind: ErrorKind, text: &str) {
         let error = self.refused(command);
         assert_eq!(error.kind(), kind, "{error}");
@@ -107,7 +107,6 @@ impl Sample {
         }
     }
 
-    /// A load that is open.
     pub(super) fn begin(&mut self, label: &str) -> TransactionId {
         let command = self.begin_command(label);
         TransactionId(self.create(&command))
@@ -123,7 +122,6 @@ impl Sample {
         }
     }
 
-    /// A backup that was accepted.
     pub(super) fn backup(&mut self) -> JobId {
         let new = self.new_backup();
         JobId(self.create(&Command::CreateBackup(new)))

@@ -1,4 +1,4 @@
-//! Frontends come and go.
+//! Adds, joins and drops frontends.
 
 use crate::catalog::cluster::Frontend;
 use crate::command::Outcome;
@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::limits::{MAX_FRONTEND_ID, MAX_FRONTENDS};
 use crate::state::State;
 
-/// A cluster of one frontend writes it down, or its new address.
+/// Record the only frontend of a single-frontend cluster, or update its address.
 pub(super) fn adopt(state: &mut State, id: u64, (host, port): (&str, u16), now_ms: u64) -> Result<Outcome> {
     if let Some(other) = state.frontends.keys().find(|known| **known != id) {
         return Err(Error::conflict(format!("frontend {other} is part of the cluster already")));
@@ -46,7 +46,7 @@ pub(super) fn add(state: &mut State, addresses: &[(String, u16)], observer: bool
     Ok(Outcome::Done)
 }
 
-/// One process per id, told apart by its token.
+/// Let a frontend join. Only one process may use an id; its token identifies it.
 pub(super) fn join(state: &mut State, id: u64, token: &str) -> Result<Outcome> {
     let cluster = state.cluster_id.clone();
     let frontend = state.frontends.get_mut(&id).ok_or_else(|| unknown(id))?;

@@ -1,4 +1,4 @@
-//! RESTORE GLOBAL SNAPSHOT: adds accounts and definitions in one entry, or nothing.
+//! RESTORE GLOBAL SNAPSHOT: adds accounts and definitions atomically, in one log entry.
 
 use super::{account, cluster, schedule};
 use crate::account::User;

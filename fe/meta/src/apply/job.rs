@@ -1,6 +1,6 @@
-//! Backup jobs, and what all kinds of job share: cancel, clean up, history.
+//! Backup jobs, and what all job types share: cancellation, cleanup and history.
 //!
-//! A job keeps its tables (and with them its claim on tablets) until it is cleaned up.
+//! A job keeps its tables, and thus its claim on their tablets, until it is cleaned up.
 
 use crate::catalog::job::{BackupJob, BackupState, JobError, JobTimes, ManifestPart, RestoreState, Sweep};
 use crate::catalog::table::Table;
@@ -15,7 +15,6 @@ use crate::lookup::job_in_the_way;
 use crate::state::State;
 use coffer_proto::ids::{DbId, JobId};
 
-/// Warnings of one job.
 const MAX_JOB_WARNINGS: usize = 1_000;
 
 pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcome> {
@@ -85,7 +84,8 @@ pub(super) fn create_backup(state: &mut State, new: &NewBackup) -> Result<Outcom
     Ok(Outcome::Created(id.0))
 }
 
-/// The hard limit of a job. The configured one differs between frontends, so the leader checks it before it proposes.
+/// Check the hard limit on a job's tablets. The configured limit may differ between frontends, so the leader checks it
+/// before proposing.
 pub(super) fn check_tablets(state: &State, tablets: usize, verb: &str) -> Result<()> {
     let limit = if state.rules < feature_version::LARGER_JOBS {
         limits::MAX_TABLETS_PER_JOB
@@ -100,7 +100,7 @@ pub(super) fn check_tablets(state: &State, tablets: usize, verb: &str) -> Result
     )))
 }
 
-/// The tables of a backup as they are now, each with only the partitions asked for.
+/// The current tables of a backup, each with only the requested partitions.
 fn pinned_tables(
     database: &crate::catalog::database::Database,
     objects: &[(String, Vec<String>)],
@@ -144,7 +144,7 @@ pub(super) fn advance_backup(
     let job = backup_mut(state, id)?;
     in_state(id, job.state.name(), from)?;
     let (at, next) = (job.state.step(), to.step());
-    // Re-plans: holders or parts change when a backend is lost.
+    // A state may repeat for re-planning: snapshot holders or parts change when a backend is lost.
     let replan = at == next && matches!(to, BackupState::UploadSnapshot { .. } | BackupState::Uploading { .. });
     let snapshot_again = matches!(to, BackupState::Snapshoting)
         && matches!(job.state, BackupState::UploadSnapshot { .. } | BackupState::Uploading { .. });
@@ -164,7 +164,7 @@ pub(super) fn advance_backup(
     Ok(Outcome::Done)
 }
 
-/// Replicas that a backup did not use belong to what its operator should know.
+/// Add warnings about replicas that a backup skipped.
 pub(super) fn warn_backup(state: &mut State, id: JobId, passed_over: &[String]) {
     let Ok(job) = backup_mut(state, id) else { return };
     for text in passed_over {
@@ -183,12 +183,12 @@ pub(super) fn upload_done(state: &mut State, id: JobId, part: u32, manifest: &Ma
     let part = parts
         .get_mut(&part)
         .ok_or_else(|| Error::conflict(format!("job {id} has no upload task {part}: it was planned again")))?;
-    // The first report stays: a repeat wrote the same bytes.
+    // Keep the first report: a repeated upload wrote the same bytes.
     part.done.get_or_insert_with(|| manifest.clone());
     Ok(Outcome::Done)
 }
 
-/// Time only adds up: what is told twice or late changes nothing.
+/// Record a job's running time. It only increases, so duplicate or late reports change nothing.
 pub(super) fn used(state: &mut State, id: JobId, used_ms: u64) -> Result<Outcome> {
     let known = match job_mut(state, id)? {
         JobMut::Backup(job) => &mut job.used_ms,
@@ -214,7 +214,7 @@ pub(super) fn cancel(state: &mut State, id: JobId, cause: &JobError, now_ms: u64
             (&mut job.times, &mut job.error)
         }
         JobMut::Restore(job) => {
-            // From COMMITTING on the tables are switched: there is nothing left to cancel.
+            // From COMMITTING onward the tables are already switched, so there is nothing left to cancel.
             if job.state.is_over() || job.state == RestoreState::Committing {
                 return over(&job.label, job.state.name());
             }
@@ -276,9 +276,9 @@ pub(super) fn plan_sweep(state: &mut State, id: JobId, sweep: Sweep) -> Result<O
     Ok(Outcome::Done)
 }
 
-/// It needs a driver again, which finds what it is about in the record.
+/// Mark a cancelled backup as not cleaned, so that a driver picks it up again and sweeps its repository.
 pub(super) fn sweep(state: &mut State, id: JobId) -> Result<Outcome> {
-    // A backup from before a metadata recovery may have finished without this state knowing.
+    // A backup from before a metadata recovery may have finished without this state recording it.
     if id.0 < state.recovery.epoch() {
         return Ok(Outcome::Done);
     }
@@ -293,8 +293,8 @@ pub(super) fn sweep(state: &mut State, id: JobId) -> Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Keep the youngest jobs of a database; those that are not over, or still own something, always stay. Cancelled backups
-/// whose repository may still have something of them stay too, up to a bound of their own.
+/// Keep only the newest jobs of a database. Jobs that are running or still own data are always kept. Cancelled backups
+/// that may have leftovers in their repository have a separate limit.
 pub(super) fn forget_old_jobs(state: &mut State, db: DbId) {
     keep_newest(state, limits::MAX_SWEPT_JOBS_PER_DATABASE, |job| {
         job.database() == Some(db) && job.is_cleaned() && !job.is_done()
@@ -310,7 +310,7 @@ pub(super) fn keep_newest(state: &mut State, count: usize, matches: impl Fn(JobR
     state.remove_jobs(|job| old.contains(&job.id()));
 }
 
-/// A late driver changes nothing.
+/// Reject a command from a stale driver, which expects the job in another state.
 pub(super) fn in_state(id: JobId, is: &str, expected: &str) -> Result<()> {
     if is == expected { Ok(()) } else { Err(Error::conflict(format!("job {id} is {is}, not {expected}"))) }
 }
@@ -380,7 +380,7 @@ mod tests {
         let pinned = &sample.state.backups[&job].tables[0];
         assert_eq!(pinned.partitions.keys().copied().collect::<Vec<_>>(), [p1]);
         assert_eq!(pinned.partitions[&p1].visible_version, 2);
-        // The pin outlives the table.
+        // The backup's claim on the tablets outlives the table.
         sample.ok(&Command::DropTable { db: sample.db, table: sample.table });
         assert_eq!(sample.state.claimed_tablets().len(), 2);
     }
@@ -458,7 +458,7 @@ mod tests {
         ];
         for (at, next) in states.iter().enumerate() {
             let from = sample.state.backups[&job].state.name();
-            // Two steps at once are a defect, and a step of the past is late.
+            // Skipping a state is a bug; a step from the wrong state is a conflict.
             if let Some(jump) = states.get(at + 1) {
                 sample.refuses(&advance(job, from, jump.clone()), ErrorKind::Bug, "cannot go from");
             }
@@ -519,7 +519,7 @@ mod tests {
             assert_eq!(sample.state.backups[&job].used_ms, known);
         }
         sample.refuses(&Command::JobTime { job: JobId(1), used_ms: 1 }, ErrorKind::NotFound, "job 1");
-        // As earlier builds wrote it into snapshots.
+        // Earlier builds wrote jobs into snapshots without `used_ms`.
         let mut old = serde_json::to_value(&sample.state.backups[&job]).unwrap();
         assert!(old.as_object_mut().unwrap().remove("used_ms").is_some());
         let read: BackupJob = serde_json::from_value(old).unwrap();
@@ -586,7 +586,7 @@ mod tests {
         partition.tablets = vec![partition.tablets[0].clone(); limits::MAX_TABLETS_PER_JOB];
         let new = Command::CreateBackup(sample.new_backup());
         sample.state.rules = feature_version::GUARDED_CLEANING;
-        // The other partition has two.
+        // The other partition has two more tablets.
         sample.refuses(&new, ErrorKind::Limit, "the num involved tablets 300002 exceeds the limit 300000");
         sample.state.rules = feature_version::LARGER_JOBS;
         assert!(create_backup(&mut sample.state.clone(), &sample.new_backup()).is_ok());

@@ -1,19 +1,19 @@
-//! What the recycle bin did before [`WHOLE_BIN`](crate::feature_version::WHOLE_BIN). Frontends apply old entries as they were
-//! applied when they were written, and new ones alike until the last of them is upgraded.
+//! The recycle bin's behaviour before [`WHOLE_BIN`](crate::feature_version::WHOLE_BIN). Frontends use it to replay old
+//! log entries unchanged, and for new entries until all frontends are upgraded.
 
 use crate::catalog::table::{Partition, Table};
 use crate::error::{Error, Result};
 
-/// So many of one kind, place and name stayed.
+/// Maximum number of entries with the same kind, parent and name.
 const NAMESAKES: usize = 3;
 
-/// Which of the namesakes gave way to one more: the oldest.
+/// The same-named entries to evict for a new one, oldest first.
 pub(super) fn pushed_out(by_age: &[(u64, u64)]) -> Vec<u64> {
     let extra = (by_age.len() + 1).saturating_sub(NAMESAKES);
     by_age[..extra].iter().map(|(_, id)| *id).collect()
 }
 
-/// Data was exchanged only when no load was on its way into it.
+/// Reject exchanging a table's data while a committed load is not yet visible.
 pub(super) fn free_of_loads(table: &Table) -> Result<()> {
     if table.partitions.values().all(Partition::is_settled) {
         return Ok(());

@@ -1,7 +1,7 @@
-//! The one function that changes the state: `apply(state, command) -> outcome`. Pure: no clock, no I/O, no randomness, so
-//! that every frontend that applies the same log has the same state.
+//! The only function that changes the state: `apply(state, command) -> outcome`. It is pure (no clock, I/O or
+//! randomness), so all frontends that apply the same log have the same state.
 //!
-//! Each change checks everything first and changes only then: a refusal leaves the state as it was.
+//! Each command is fully validated before any change, so a rejected command leaves the state untouched.
 
 mod account;
 mod backup_history;
@@ -43,7 +43,7 @@ pub fn apply(state: &mut State, command: &Command) -> Outcome {
     change(state, command).unwrap_or_else(Outcome::from)
 }
 
-/// Do it, unless this request was done before: then its answer is given again.
+/// Apply a command at most once per request id; a duplicate gets the recorded outcome.
 fn once(state: &mut State, request: &str, now_ms: u64, command: &Command) -> Outcome {
     if let Some(known) = state.requests.answer(request) {
         return known.clone();

@@ -1,4 +1,4 @@
-//! ALTER TABLE: partitions come and go, things get other names.
+//! ALTER TABLE: adds and drops partitions, and renames objects.
 
 use super::catalog::{
     check_placement, free_name, free_of_restore, known_database, known_table, known_table_mut, make_partition,
@@ -62,7 +62,6 @@ pub(super) fn add(
     Ok(Outcome::Done)
 }
 
-/// "Duplicate partition name".
 pub(super) fn duplicate(name: &str) -> Error {
     Error::already_exists(format!("Duplicate partition name {name}")).numbered(number::SAME_PARTITION)
 }
@@ -105,7 +104,7 @@ pub(super) fn rename_table(state: &mut State, (db, table): (DbId, TableId), name
     Ok(Outcome::Done)
 }
 
-/// The partition of a table without partitions has the table's name.
+/// Rename a table. The single partition of an unpartitioned table is renamed with it.
 pub(super) fn take_name(table: &mut Table, name: &str) {
     name.clone_into(&mut table.name);
     if table.partition_columns.is_empty() {
@@ -143,7 +142,7 @@ pub(super) fn rename(
     Ok(Outcome::Done)
 }
 
-/// What tablets have too few of is copied by the leader, see `replica::decommission`.
+/// Set the replica count. The leader then creates the missing replicas; see `replica::decommission`.
 pub(super) fn set_replicas(
     state: &mut State,
     (db, table): (DbId, TableId),

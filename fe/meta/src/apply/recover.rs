@@ -30,7 +30,7 @@ pub(super) fn recover(
         Dropped::Database(database) => recover_database(state, database, name)?,
         Dropped::Table { db, table } => recover_table(state, db, table, name)?,
         Dropped::Partition { db, table, partition } => {
-            // Entries of earlier versions never did this.
+            // Log entries from earlier builds have no time, and never exchanged partitions.
             if now_ms > 0 && known_table(state, db, table)?.partition_columns.is_empty() {
                 exchange(state, (db, table), partition, name, now_ms)?;
             } else {
@@ -96,7 +96,8 @@ fn has_room(database: &Database) -> Result<()> {
     Err(Error::limit(format!("database '{}' has {most} tables, which is the limit", database.name)))
 }
 
-/// A table without partitions always has its one: what it has now goes to the bin, and what a restore replaced comes back.
+/// Recover the partition of an unpartitioned table, which must always have exactly one: the current partition moves to
+/// the bin, and the one that a restore replaced comes back.
 fn exchange(
     state: &mut State,
     (db, table): (DbId, TableId),
@@ -118,7 +119,7 @@ fn exchange(
     }
     known.name.clone_into(&mut partition.name);
     let now: Vec<Partition> = known.partitions.values().cloned().collect();
-    // First, so that it is not among the namesakes of what takes its place.
+    // Remove the recovered entry first, so that it does not count against the limit on same-named entries.
     state.bin.remove(&partition.id.0);
     let known = known_table_mut(state, db, table)?;
     known.partitions.clear();
@@ -198,7 +199,7 @@ mod tests {
         let back = sample.table();
         assert_eq!((back.name.as_str(), &back.partitions), ("old", &before.partitions));
         assert!(sample.state.bin.is_empty());
-        // A load that was open meanwhile goes on.
+        // A load that stayed open during the drop can still commit.
         let p1 = sample.partition("p1");
         let commit = Command::CommitTransaction {
             transaction: load,
@@ -280,10 +281,10 @@ mod tests {
         assert_eq!((only(&sample).id.0, only(&sample).name.as_str()), (7, "plain"));
         assert_eq!(sample.state.bin.keys().copied().collect::<Vec<_>>(), [now.id.0]);
         assert_eq!(sample.state.bin[&now.id.0].dropped_ms, 77);
-        // And back again.
+        // Exchange the partitions back.
         sample.ok(&recover(now.id.0, None));
         assert_eq!(only(&sample), now);
-        // Also while a load is on its way into it, which it keeps.
+        // The exchange also works with an unpublished load, which the partition keeps.
         let known = known_table_mut(&mut sample.state, db, table).unwrap();
         known.partitions.values_mut().for_each(|partition| partition.committed_version += 1);
         let loading = only(&sample);
@@ -335,7 +336,7 @@ mod tests {
         assert_eq!(sample.table().partitions.len(), 2);
         sample.ok(&Command::JobCleaned { job });
         sample.ok(&drop);
-        // Whoever looked before it came back and was dropped again does not take it away.
+        // An erase planned before the database was recovered and dropped again does not remove it.
         sample.ok(&define(Definition::Erase { entries: vec![db.0], upto_ms: Some(0) }));
         assert_eq!(sample.state.bin.len(), 1);
         sample.ok(&define(Definition::Erase { entries: vec![db.0, 1], upto_ms: Some(1) }));

@@ -18,11 +18,11 @@ use std::collections::BTreeMap;
 /// An epoch's first id is the time in microseconds, so two imports of one export get different ids. A cluster issues far
 /// fewer than a million ids per second, and the ids stay exact in JSON until the year 2255.
 const IDS_PER_MS: u64 = 1_000;
-/// Ids that are skipped if the clock is behind the ids already issued.
+/// Number of ids to skip if the clock is behind the ids already issued.
 const IDS_SKIPPED: u64 = 1_000_000_000;
 
-/// Makes a state safe to use although backends and repositories may hold the results of later changes. The offline tools call
-/// it, when this frontend becomes the only one.
+/// Makes a state safe to use even though backends and repositories may hold the results of later changes. The offline
+/// tools call it when this frontend becomes the only one.
 pub fn begin_epoch(state: &mut State, now_ms: u64) {
     use_rules(state, feature_version::KNOWN);
     let by_clock = now_ms.saturating_mul(IDS_PER_MS);
@@ -47,14 +47,14 @@ pub fn begin_epoch(state: &mut State, now_ms: u64) {
     };
 }
 
-/// A backup may have finished after this state was saved, so none of them is cleaned up in its repository. PRUNE removes what
-/// the unfinished ones left.
+/// End all running jobs. A backup may have finished after this state was saved, so none is cleaned up in its
+/// repository; PRUNE removes the leftovers of unfinished ones.
 fn end_jobs(state: &mut State, now_ms: u64) {
     let message = "the metadata was recovered while the job was running. A backup may have finished all the same, see SHOW \
                    SNAPSHOT; otherwise submit the job again";
     let error = JobError { kind: ErrorKind::Cancelled.name().to_owned(), message: message.to_owned() };
     for id in state.active_jobs().map(JobRef::id).collect::<Vec<JobId>>() {
-        // Refused for a restore that has switched its tables: it only has to clean up.
+        // Fails for a restore that has already switched its tables and only has to clean up.
         let _ = cancel_job(state, id, &error, now_ms);
     }
     state.backups.values_mut().for_each(|backup| backup.sweep = Sweep::Over);
@@ -66,7 +66,7 @@ fn end_jobs(state: &mut State, now_ms: u64) {
 
 fn abort_all(state: &mut State, loads: &[TransactionId], now_ms: u64) {
     for id in loads {
-        // Refused for a load that has been committed since.
+        // This fails for a load that has been committed since.
         let _ = transaction::abort(state, *id, "the metadata was recovered during the load; send it again", now_ms);
     }
 }
@@ -117,7 +117,7 @@ fn update_tables(state: &mut State, moves: &BTreeMap<PartitionId, &RollForward>,
             table.had_deletes |= advance(partition);
         }
         if let Some(next) = table.next_id().filter(|_| settlement.loaded.contains(&table.id)) {
-            // A counter that users have pushed beyond the clock can only be given a margin.
+            // If users pushed the counter beyond the clock, the best available protection is a fixed margin.
             let next = if next < epoch { epoch } else { next.saturating_add(IDS_SKIPPED) };
             table.properties.insert(NEXT_ID.to_owned(), next.to_string());
         }

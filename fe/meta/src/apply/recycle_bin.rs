@@ -1,7 +1,8 @@
-//! The recycle bin: into it, and out of it for good.
+//! Moves objects into the recycle bin and erases them from it.
 //!
-//! Tablets of what is in the bin stay claimed, so that backends keep them. Namesakes push nothing out: who restores one
-//! snapshot after the other over a table finds what was there before the first, which no repository may have.
+//! Tablets of recycled objects stay claimed, so that backends keep them. Entries with the same name do not evict each
+//! other below a high limit: after several restores over one table, the original is still there, and it may be in no
+//! repository.
 
 use super::catalog::{free_to_drop, known_database, known_database_mut, known_table};
 use super::legacy;
@@ -16,8 +17,8 @@ use coffer_ddl::properties::NEXT_ID;
 use coffer_proto::ids::{DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
-/// Put something there. When there are very many of its name, the one in the middle of them makes room: the oldest may be
-/// what everything began with, and the youngest what was dropped by mistake just now.
+/// Add an entry to the bin. At the limit of same-named entries, the middle one is evicted: the oldest may be the
+/// original data, and the newest an accidental drop.
 pub(super) fn put(state: &mut State, what: Dropped, now_ms: u64) {
     let namesakes = state.bin.iter().filter(|(_, entry)| entry.what.is_namesake(&what));
     let mut by_age: Vec<(u64, u64)> = namesakes.map(|(id, entry)| (entry.dropped_ms, *id)).collect();
@@ -30,8 +31,8 @@ pub(super) fn put(state: &mut State, what: Dropped, now_ms: u64) {
     state.bin.insert(what.id(), BinEntry { what, dropped_ms: now_ms });
 }
 
-/// Raises the AUTO_INCREMENT counter of a table that is about to take a name above those of the name's other holders: the table
-/// that it replaces, and those in the recycle bin. Their ids must not be issued again.
+/// Before a table takes a name, raise its AUTO_INCREMENT counter above those of other tables with that name: the one it
+/// replaces and those in the recycle bin. Their ids must not be reissued.
 pub(super) fn continue_ids(state: &State, db: DbId, table: &mut Table) {
     let Some(own) = table.next_id().filter(|_| state.rules >= feature_version::RECOVERY) else { return };
     let Some(database) = state.databases.get(&db) else { return };
@@ -46,7 +47,7 @@ pub(super) fn continue_ids(state: &State, db: DbId, table: &mut Table) {
     }
 }
 
-/// Loads are on their way into it: their versions would be missing when it comes back.
+/// The error for dropping an object with unpublished loads, whose versions would be missing after a RECOVER.
 pub(super) fn not_yet(what: &str, name: &str) -> Error {
     Error::conflict(format!(
         "There are still some transactions in the COMMITTED state waiting to be completed. The {what} [{name}] cannot be \
@@ -54,7 +55,7 @@ pub(super) fn not_yet(what: &str, name: &str) -> Error {
     ))
 }
 
-/// Whether all loads into something can be seen.
+/// Whether all committed loads into the object are visible.
 pub(super) fn is_settled(what: &Dropped) -> bool {
     what.partitions().all(Partition::is_settled)
 }
@@ -84,7 +85,7 @@ pub(super) fn recycle_database(state: &mut State, db: DbId, now_ms: u64) -> Resu
     Ok(Outcome::Done)
 }
 
-/// Out of the bin for good.
+/// Erase entries permanently, except those dropped after `upto_ms`.
 pub(super) fn erase(state: &mut State, entries: &[u64], upto_ms: Option<u64>) -> Result<Outcome> {
     let old = |id: &u64| upto_ms.is_none_or(|upto| state.bin.get(id).is_some_and(|entry| entry.dropped_ms <= upto));
     let entries: Vec<u64> = entries.iter().copied().filter(old).collect();
@@ -92,7 +93,7 @@ pub(super) fn erase(state: &mut State, entries: &[u64], upto_ms: Option<u64>) ->
     Ok(Outcome::Done)
 }
 
-/// With a database its loads are forgotten, and what was dropped in it before.
+/// Remove entries and their recycled children. A database's transactions are removed too.
 fn forget(state: &mut State, entries: &[u64]) {
     for id in entries {
         let Some(entry) = state.bin.remove(id) else { continue };
@@ -111,13 +112,13 @@ pub(super) fn behind(what: &Dropped) -> BTreeMap<PartitionId, u64> {
     behind.map(|partition| (partition.id, partition.visible_version)).collect()
 }
 
-/// The same for all that is in the bin.
+/// Like [`behind`], for all entries in the bin.
 pub(super) fn all_behind(state: &State) -> BTreeMap<PartitionId, u64> {
     state.bin.values().flat_map(|entry| behind(&entry.what)).collect()
 }
 
-/// The behaviour before [`feature_version::WHOLE_BIN`].
-/// What a restore replaced and a load was on its way into was lost; this says so where jobs were told.
+/// The behaviour before [`feature_version::WHOLE_BIN`]: an object that a restore replaced was lost if it had an
+/// unpublished load. Returns a job warning for each lost object.
 pub(super) fn legacy_recycle(state: &mut State, gone: Vec<Dropped>, now_ms: u64) -> Vec<String> {
     let (back, lost): (Vec<Dropped>, Vec<Dropped>) = gone.into_iter().partition(is_settled);
     back.into_iter().for_each(|one| put(state, one, now_ms));

@@ -1,4 +1,4 @@
-//! Changes to repositories and to how fast bytes pass.
+//! Applies changes to repositories and to transfer rate limits.
 
 use crate::catalog::rate::{RateChange, RateLimits};
 use crate::command::{AlteredRepository, Outcome};
@@ -27,7 +27,7 @@ pub(super) fn alter(state: &mut State, change: &AlteredRepository) -> Result<Out
     Ok(Outcome::Done)
 }
 
-/// Limit brokers of a name, all when no address is given.
+/// Change the rate limits of the brokers with this name; all of them if `addresses` is empty.
 pub(super) fn alter_brokers(
     state: &mut State,
     name: &str,
@@ -46,7 +46,7 @@ pub(super) fn alter_brokers(
     Ok(Outcome::Done)
 }
 
-/// Limits of brokers that left go with them.
+/// Remove the rate limits of dropped brokers.
 pub(super) fn forget_limits(state: &mut State, name: &str) {
     if let Some(group) = state.brokers.get_mut(name) {
         let addresses = &group.addresses;

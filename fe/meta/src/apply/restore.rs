@@ -1,4 +1,4 @@
-//! Restore jobs: the plan gets its ids, and one entry switches every restored table at once.
+//! Restore jobs: assigns ids to the plan, and switches all restored tables atomically in one log entry.
 
 use super::catalog::known_database;
 use super::job::{check_tablets, forget_old_jobs, in_state, no_way, unknown};
@@ -106,7 +106,7 @@ fn check_target(state: &State, target: &RestoreTarget) -> Result<()> {
     Ok(())
 }
 
-/// Whether the table that a target goes into, or takes the place of, is there; or else that nothing has its name.
+/// Check that the table that a target extends or replaces exists; for a new table, that its name is unused.
 fn free_place(database: &Database, target: &RestoreTarget) -> Result<()> {
     let name = &target.table.name;
     match target.into.or(target.replaces) {
@@ -116,7 +116,7 @@ fn free_place(database: &Database, target: &RestoreTarget) -> Result<()> {
     }
 }
 
-/// Whether the name of a view is free, or that of a view which may give way.
+/// Check that a view's name is unused, or belongs to a view that may be replaced.
 fn free_for_view(database: &Database, target: &RestoreView) -> Result<()> {
     let name = &target.view.name;
     if database.table(name).is_some() || (!target.replaces && database.view(name).is_some()) {
@@ -174,7 +174,7 @@ pub(super) fn advance(state: &mut State, id: JobId, (from, to): (&str, RestoreSt
     Ok(Outcome::Done)
 }
 
-/// All targets take their places, or none does.
+/// Install all targets atomically.
 fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (db, options, views) = (job.db, job.options.clone(), job.views.clone());
@@ -191,7 +191,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     let mut warnings = Vec::new();
     for mut target in targets {
         let restored: Vec<PartitionId> = target.table.partitions.keys().copied().collect();
-        // A mirror follows its source, which drops the same partitions.
+        // A mirror follows its source, which drops the same partitions, so they are not exempt from retention.
         let mut spare = |table: &mut Table| {
             warnings.extend(
                 (!options.mirror).then(|| partition_retention::spare_restored(table, &restored, now_ms)).flatten(),
@@ -243,7 +243,7 @@ fn switch(state: &mut State, id: JobId, now_ms: u64) -> Result<()> {
     dispose(state, id, gone, now_ms)
 }
 
-/// Erases what the switch removed, or moves it to the recycle bin.
+/// Erase the objects that the catalog switch removed, or move them to the recycle bin.
 fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Result<()> {
     let job = state.restores.get(&id).ok_or_else(|| unknown(id))?;
     let (options, database) = (&job.options, known_database(state, job.db)?);
@@ -274,8 +274,8 @@ fn dispose(state: &mut State, id: JobId, gone: Vec<Dropped>, now_ms: u64) -> Res
     Ok(())
 }
 
-/// Whether a standby loses data that its source did not give it: this is its first restore, or it was opened and loaded
-/// since the last one. A switch gives a table and its partitions one time, which any load changes.
+/// Whether a standby would lose data that did not come from its source: this is its first restore, or it was opened and
+/// loaded since the last one. A switch gives a table and its partitions the same timestamp, which any load changes.
 fn is_own_data(database: &Database, gone: &[Dropped]) -> bool {
     let was_loaded = |one: &Dropped| {
         let Dropped::Table { table, .. } = one else { return false };
@@ -285,13 +285,13 @@ fn is_own_data(database: &Database, gone: &[Dropped]) -> bool {
     database.is_standby() && !gone.is_empty() && (is_first || gone.iter().any(was_loaded))
 }
 
-/// Makes an existing table able to hold restored partitions.
+/// Prepare an existing table to receive restored partitions.
 fn prepare_for(existing: &mut Table, restored: &Table, rules: u32) {
     existing.had_deletes |= restored.had_deletes;
     if let Some((here, there)) = existing.next_id().zip(restored.next_id()) {
         existing.properties.insert(coffer_ddl::properties::NEXT_ID.to_owned(), here.max(there).to_string());
     }
-    // Otherwise the backends have rewritten the files for this table.
+    // If the stored columns differ, the backends have already rewritten the files for this table.
     if rules < feature_version::COLUMN_HISTORY || existing.schema.stored_otherwise(&restored.schema).is_none() {
         existing.schema.take_files_of(&restored.schema);
     }
@@ -311,13 +311,13 @@ fn check_switch(database: &Database, targets: &[RestoreTarget], views: &[Restore
     views.iter().try_for_each(|target| free_for_view(database, target))
 }
 
-/// Hands what the switch removed to the job instead of the recycle bin.
+/// Hands the objects that the switch removed to the job for erasure, bypassing the recycle bin.
 fn purge(state: &mut State, id: JobId, gone: Vec<Dropped>) {
     let mut purged: BTreeMap<TableId, Table> = BTreeMap::new();
     for one in gone {
         match one {
             Dropped::Table { table, .. } => {
-                // Its dropped partitions could never be recovered.
+                // The table's recycled partitions could never be recovered, so erase them.
                 state.bin.retain(|_, entry| entry.what.place().1 != Some(table.id));
                 purged.insert(table.id, table);
             }
@@ -334,7 +334,7 @@ fn purge(state: &mut State, id: JobId, gone: Vec<Dropped>) {
     }
 }
 
-/// The leader has waited for its loads, see `job::restore`.
+/// The warning for a replaced object whose load stayed unpublished while the leader waited (see `job::restore`).
 fn comes_back_behind(gone: &Dropped) -> String {
     format!(
         "{} '{}', which the restore replaced or dropped, is in the recycle bin with a load that too few of its \
@@ -344,7 +344,7 @@ fn comes_back_behind(gone: &Dropped) -> String {
     )
 }
 
-/// The target with its replicas where they are after all moves.
+/// The target with all replica moves applied.
 fn placed(job: &RestoreJob, target: &RestoreTarget) -> RestoreTarget {
     let mut target = target.clone();
     if !job.moves.is_empty() {
@@ -359,7 +359,7 @@ fn is_among(partitions: &Map<PartitionId, Partition>, name: &str) -> bool {
     partitions.values().any(|partition| partition.name.eq_ignore_ascii_case(name))
 }
 
-/// The table may have changed since the submit: columns must be as they were, and partitions must not overlap.
+/// Check a table that may have changed since the submit: same columns, and no overlapping partitions.
 fn fits_still(existing: &Table, target: &RestoreTarget, alone: bool) -> Result<()> {
     let changed = |what: &str| {
         let name = &existing.name;
@@ -386,8 +386,8 @@ fn fits_still(existing: &Table, target: &RestoreTarget, alone: bool) -> Result<(
     Ok(())
 }
 
-/// Other backends take over from one that is lost. Once tablets are being put in force there is no time to download
-/// again: the replicas that are left must do.
+/// Move a lost backend's replicas to other backends. Once activation has begun it is too late to download again, so the
+/// remaining replicas must suffice.
 pub(super) fn move_replicas(
     state: &mut State,
     id: JobId,
@@ -426,7 +426,7 @@ pub(super) fn move_replicas(
     Ok(Outcome::Done)
 }
 
-/// `bytes` is empty, or has an entry for each of `parts`.
+/// Record finished download parts. `bytes` is empty or has one entry per part.
 pub(super) fn download_done(state: &mut State, id: JobId, parts: &[u32], bytes: &[RestoredBytes]) -> Result<Outcome> {
     let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
     let name = job.state.name();
@@ -444,7 +444,8 @@ pub(super) fn download_done(state: &mut State, id: JobId, parts: &[u32], bytes: 
     Ok(Outcome::Done)
 }
 
-/// Nothing is switched yet, and what the other tasks put in force stays claimed by the job.
+/// Return from COMMIT to DOWNLOADING. No table is switched yet, and tablets that other tasks activated stay claimed by
+/// the job.
 pub(super) fn download_again(state: &mut State, id: JobId, done: &[u32]) -> Result<Outcome> {
     let job = state.restores.get_mut(&id).ok_or_else(|| unknown(id))?;
     in_state(id, job.state.name(), RestoreState::Commit.name())?;

@@ -116,13 +116,13 @@ pub(super) fn insert<'a>(state: &'a mut State, id: &str, spec: &ScheduleSpec, no
     known(state, id)
 }
 
-/// Gives each schedule a ledger that inherits the snapshots it has taken so far.
+/// Gives each schedule a ledger that covers the snapshots it has taken so far.
 pub(super) fn open_ledgers(state: &mut State) {
     let ledger = |schedule: &Schedule| Ledger { inherited: schedule.sequence, ..Ledger::default() };
     state.ledgers = state.schedules.iter().map(|(id, schedule)| (id.clone(), ledger(schedule))).collect();
 }
 
-/// Does nothing before metadata rules 10.
+/// Applies `change` to a schedule's ledger. Does nothing before feature version 10, which introduced ledgers.
 fn with_ledger(state: &mut State, id: &str, change: impl FnOnce(&mut Ledger)) {
     if let Some(ledger) = state.ledgers.get_mut(&id.to_owned()) {
         change(ledger);
@@ -151,7 +151,7 @@ fn pause(schedule: &mut Schedule) {
     }
 }
 
-/// Stops all that schedules would do by themselves, including pending retention and verification.
+/// Stops all automatic work of every schedule, including pending retention and verification.
 pub(super) fn pause_for_recovery(state: &mut State) {
     for schedule in state.schedules.values_mut() {
         if let Some(ledger) = state.ledgers.get_mut(&schedule.id) {
@@ -261,7 +261,7 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
 fn record_success(schedule: &mut Schedule, database: &str, success: Success) {
     let Some(target) = schedule.targets.get_mut(database) else { return };
     (target.success, target.error) = (Some(success), None);
-    // A pass without rules only clears the error.
+    // Without a retention policy, the pass only clears the previous error.
     target.retention_pending = schedule.spec.has_retention() || schedule.retention_error.is_some();
     schedule.rotation.backups += u64::from(schedule.spec.verifies());
 }
@@ -292,7 +292,7 @@ fn known<'a>(state: &'a mut State, id: &str) -> Result<&'a mut Schedule> {
     state.schedules.get_mut(&key).ok_or_else(|| Error::not_found("The backup schedule was dropped"))
 }
 
-/// The schedule, with its revision raised.
+/// Increments the schedule's revision and returns the schedule.
 fn revise<'a>(state: &'a mut State, id: &str) -> Result<&'a mut Schedule> {
     let schedule = known(state, id)?;
     schedule.revision += 1;

@@ -1,4 +1,4 @@
-//! Changes to the properties that close a database, and what a standby records with each restore.
+//! Changes to the read-only and standby properties of a database, and what a standby records with each restore.
 
 use super::catalog::{self, known_database, known_database_mut};
 use crate::catalog::database::{Database, MOVED_TO, STANDBY_SNAPSHOT, STANDBY_TIMESTAMP};
@@ -13,7 +13,7 @@ use crate::state::State;
 use coffer_proto::ids::{DbId, JobId, TableId, TransactionId};
 use std::collections::BTreeMap;
 
-/// ALTER DATABASE ... IF PROPERTIES.
+/// Applies ALTER DATABASE ... IF PROPERTIES.
 pub(super) fn alter_if(
     state: &mut State,
     db: DbId,
@@ -36,7 +36,8 @@ pub(super) fn alter_if(
     }
 }
 
-/// A restore is checked only when it starts, so a database is neither closed nor opened while one can still change it.
+/// Sets database properties. A restore is checked only when it starts, so the read-only and standby flags cannot change
+/// while one can still modify the database.
 pub(super) fn set_properties(state: &mut State, db: DbId, properties: &BTreeMap<String, String>) -> Result<Outcome> {
     if state.rules < feature_version::STANDBY {
         return catalog::set_database(state, db, properties);
@@ -96,8 +97,8 @@ pub(super) fn after_switch(state: &mut State, job: JobId, now_ms: u64) {
     let is_first = database.properties.insert(STANDBY_SNAPSHOT.to_owned(), job.label.clone()).is_none();
     database.properties.insert(STANDBY_TIMESTAMP.to_owned(), job.timestamp.clone());
     let (db, labels) = (database.id, std::mem::take(&mut database.pending_labels));
-    // The restore erased the rows of the database's own loads, and the first one those of an earlier source, so their labels
-    // must be free again. A label that arrives again starts a new retention period.
+    // Free the labels of loads whose rows the restore erased: local loads and, on the first restore, loads copied from
+    // an earlier source. A label that is copied again starts a new retention period.
     let stays = |old: &Transaction| is_copied(old) && !is_first && !labels.contains_key(&old.label);
     state.transactions.retain(|_, old| old.db != db || !old.state.is_over() || stays(old));
     for label in labels.keys() {
@@ -106,14 +107,14 @@ pub(super) fn after_switch(state: &mut State, job: JobId, now_ms: u64) {
     }
 }
 
-/// No table has this id.
+/// The table id of placeholder transactions; no real table has it.
 const NO_TABLE: TableId = TableId(0);
 
 fn is_copied(transaction: &Transaction) -> bool {
     transaction.table == NO_TABLE
 }
 
-/// A finished load that only holds a label.
+/// Builds a finished placeholder transaction that only reserves a label.
 fn copied(id: TransactionId, db: DbId, label: &str, now_ms: u64) -> Transaction {
     Transaction {
         id,

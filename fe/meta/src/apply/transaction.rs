@@ -1,6 +1,6 @@
-//! Loads: begin, commit, make visible, abort.
+//! Load transactions: begin, commit, make visible, abort.
 //!
-//! Repeating a step that was done answers as the first time, so that a lost answer can be asked for again.
+//! Every step is idempotent and returns its original outcome, so a caller can retry after a lost reply.
 
 use super::recycle_bin;
 use crate::catalog::broker_load::BrokerLoadJob;
@@ -68,17 +68,17 @@ pub(super) fn begin(
     Ok(Outcome::Created(id.0))
 }
 
-/// The restore that overwrites all of a table. A load that may go into other partitions is looked at when it commits.
+/// The restore that blocks loads into every partition of a table. Partly blocked loads are checked at commit.
 fn kept_out<'a>(state: &'a State, table: &Table) -> Option<&'a crate::catalog::job::RestoreJob> {
     let mut jobs = table.partitions.values().map(|partition| state.restore_over(table.id, partition));
     let first = jobs.next()??;
     jobs.all(|job| job.is_some()).then_some(first)
 }
 
-/// Partitions and tablets that got rows, and backends that did not get theirs.
+/// The partitions and tablets that received rows, and the backends that missed theirs.
 type Where<'a> = (&'a [PartitionId], &'a [TabletId], &'a [BackendId]);
 
-/// The first half of a commit: its second half takes partitions, rows and tablets from here.
+/// Phase one of a two-phase commit: records the partitions, rows and tablets that the commit will use.
 pub(super) fn precommit(
     state: &mut State,
     id: TransactionId,
@@ -109,7 +109,7 @@ fn was_aborted(id: TransactionId, reason: &str) -> Error {
     Error::conflict(format!("transaction {id} was aborted: {reason}"))
 }
 
-/// The versions that a commit gives, or why it cannot.
+/// The version that a commit assigns to each touched partition, or the reason why it cannot commit.
 fn next_versions(
     state: &State,
     id: TransactionId,
@@ -186,8 +186,8 @@ pub(super) fn commit(
     Ok(Outcome::Versions(versions))
 }
 
-/// Commit a DELETE: versions without rows, under which older rows are gone. Its conditions name columns, which must be those
-/// that it has `seen`: a column may have another name since, or another column its name.
+/// Commits a DELETE as versions without rows that hide the matching older rows. The predicate refers to columns by
+/// name, so the commit is refused if the schema has changed since `seen`.
 pub(super) fn commit_delete(
     state: &mut State,
     id: TransactionId,
@@ -214,7 +214,7 @@ pub(super) fn commit_delete(
     Ok(done)
 }
 
-/// Versions of a partition become visible one after the other; partitions that are gone meanwhile are passed over.
+/// Makes a committed load visible. A partition's versions become visible in order; dropped partitions are skipped.
 pub(super) fn make_visible(state: &mut State, id: TransactionId, now_ms: u64) -> Result<Outcome> {
     let transaction = known(state, id)?;
     let (versions, rows) = match &transaction.state {
@@ -259,7 +259,7 @@ pub(super) fn abort(state: &mut State, id: TransactionId, reason: &str, now_ms: 
             transaction.state = TransactionState::Aborted { reason: reason.to_owned(), at_ms: now_ms };
             if transaction.creates_table {
                 let (db, table) = (transaction.db, transaction.table);
-                // Refused when the table is gone or a job uses it. The abort holds either way.
+                // The drop is refused if the table is gone or a job uses it. The abort succeeds either way.
                 let _ = super::catalog::drop_table(state, db, table);
             }
             Ok(Outcome::Done)
@@ -286,13 +286,13 @@ pub(super) fn purge(state: &mut State, before_ms: u64) -> Result<Outcome> {
     Ok(Outcome::Done)
 }
 
-/// Whether one of these partitions, which are at their visible versions, lacks one of these versions.
+/// Whether any of `versions` is above its partition's visible version in `behind`.
 fn is_lacked(versions: &[(PartitionId, u64)], behind: &BTreeMap<PartitionId, u64>) -> bool {
     versions.iter().any(|(partition, version)| behind.get(partition).is_some_and(|visible| visible < version))
 }
 
-/// Partitions come back from the recycle bin, where nobody waited for them: loads that became visible without them wait for
-/// them now.
+/// Reopens the loads that became visible while these partitions were in the recycle bin, so that the recovered
+/// partitions publish them too.
 pub(super) fn wait_again(state: &mut State, behind: &BTreeMap<PartitionId, u64>) {
     if behind.is_empty() {
         return;
@@ -402,7 +402,7 @@ mod tests {
         let (a, b) = (sample.begin("a"), sample.begin("b"));
         assert_eq!(sample.ok(&commit(a, vec![p1, p2])), Outcome::Versions(vec![(p1, 2), (p2, 2)]));
         assert_eq!(sample.ok(&commit(b, vec![p1])), Outcome::Versions(vec![(p1, 3)]));
-        // Asked again, the same answer.
+        // A repeated commit returns the same versions.
         assert_eq!(sample.ok(&commit(b, vec![p1])), Outcome::Versions(vec![(p1, 3)]));
         assert!(sample.state.transactions[&a].sequence < sample.state.transactions[&b].sequence);
         sample.refuses(&visible(b), ErrorKind::Conflict, "has to wait for version 2");
@@ -443,7 +443,7 @@ mod tests {
         let kept = &sample.state.transactions[&load];
         assert_eq!((kept.deadline_ms, kept.precommitted_ms, kept.state.is_open()), (99, 15, true));
         assert_eq!(sample.table().partitions[&p1].committed_version, 1);
-        // Whatever the second half says, the first counts.
+        // The commit uses the precommit's partitions and ignores its own.
         assert_eq!(sample.ok(&commit(load, vec![])), Outcome::Versions(vec![(p1, 2)]));
         let done = &sample.state.transactions[&load];
         assert_eq!((&done.tablets[..], &done.missed[..]), (&[TabletId(7)][..], &[BackendId(9)][..]));
@@ -519,7 +519,7 @@ mod tests {
         for command in [commit(TransactionId(1), vec![]), visible(TransactionId(1)), abort(TransactionId(1))] {
             sample.refuses(&command, ErrorKind::NotFound, "transaction 1 does not exist");
         }
-        // Purging forgets only what has ended.
+        // Purging removes only ended transactions.
         let open = sample.begin("open");
         sample.ok(&Command::PurgeTransactions { before_ms: u64::MAX });
         assert_eq!(sample.state.transactions.keys().copied().collect::<Vec<_>>(), [done, open]);
@@ -535,7 +535,7 @@ mod tests {
         let partitions = vec![(p1, sample.placement())];
         sample.ok(&Command::Truncate { db: sample.db, table: sample.table, partitions, now_ms: 9 });
         sample.refuses(&commit(late, vec![p1]), ErrorKind::Conflict, "load again");
-        // What was committed before ends in peace.
+        // A load that committed earlier still becomes visible.
         sample.ok(&visible(early));
         sample.ok(&Command::DropTable { db: sample.db, table: sample.table });
         sample.refuses(&commit(late, vec![p1]), ErrorKind::Conflict, "was dropped during the load");

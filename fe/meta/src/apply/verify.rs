@@ -90,7 +90,7 @@ fn active(state: &mut State, id: JobId) -> Result<&mut VerifyJob> {
     Ok(job)
 }
 
-/// Call after a job of any kind ended. It does nothing for the other kinds.
+/// Call after any job has ended; does nothing unless it is a VERIFY or REPAIR job.
 pub(super) fn record_outcome(state: &mut State, id: JobId) {
     let Some(job) = state.verifications.get(&id).cloned() else { return };
     let at_ms = job.times.finished;
@@ -106,7 +106,7 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
             (None, error) => Some(format!("was cancelled: {}", error.as_ref().map_or("", |error| &error.message))),
         };
         schedule.verify_error = problem.map(|problem| Failure::new(&format!("job {id} {problem}"), at_ms));
-        // A cancelled turn is repeated.
+        // Only a finished job advances the rotation, so a cancelled job's packs are checked again.
         if let (Some(_), Share::Turn { last, .. }) = (&job.result, job.spec.share) {
             let rotation = &mut schedule.rotation;
             rotation.position = last.wrapping_add(1);
@@ -114,7 +114,7 @@ pub(super) fn record_outcome(state: &mut State, id: JobId) {
             rotation.turn_ms = Some(job.times.created);
         }
     }
-    // Frequent scheduled jobs must not push out the ones that somebody is waiting to read.
+    // Keep separate histories, so that frequent scheduled jobs do not evict manual ones.
     let is_scheduled = job.schedule().is_some();
     keep_newest(
         state,

@@ -1,4 +1,4 @@
-//! Views come, give way to others, and go; and say the new names of databases.
+//! Creates, replaces and drops views, and rewrites their queries when a database is renamed.
 
 use super::catalog::{free_name, known_database, known_database_mut};
 use super::recycle_bin;
@@ -42,7 +42,7 @@ pub(super) fn drop(state: &mut State, db: DbId, view: TableId, recycle_ms: Optio
     Ok(Outcome::Done)
 }
 
-/// Refuse new texts that were made of others than those that are there.
+/// Refuses rewritten view queries if a view was created or changed after the leader computed them.
 pub(super) fn check_texts(state: &State, new: &NewTexts) -> Result<()> {
     let known: BTreeMap<TableId, &View> = state.views().map(|(_, view)| (view.id, view)).collect();
     let later = known.keys().next_back().is_some_and(|last| last.0 > new.newest);
@@ -53,7 +53,7 @@ pub(super) fn check_texts(state: &State, new: &NewTexts) -> Result<()> {
     Ok(())
 }
 
-/// What `check_texts` has let pass.
+/// Stores the rewritten view queries that `check_texts` has accepted.
 pub(super) fn write_texts(state: &mut State, new: &NewTexts) {
     for text in &new.texts {
         let place = state.views().find(|(_, view)| view.id == text.view).map(|(db, _)| db);

@@ -22,8 +22,8 @@ pub(super) fn check(state: &State, command: &Command) -> Result<()> {
     }
 }
 
-/// A standby accepts only the restores of its owner, and those are accepted nowhere else: a late one would otherwise
-/// overwrite a database that has been opened for writes.
+/// A standby accepts only its owner's restores, and other databases reject those: a late one would otherwise overwrite
+/// a database that has been opened for writes.
 fn check_restore(state: &State, new: &NewRestore) -> Result<()> {
     match (new.standby_owner(), state.databases.get(&new.db)) {
         (Some(owner), Some(database)) => check_owner(database, owner),
@@ -57,7 +57,7 @@ fn written(state: &State, command: &Command) -> Option<DbId> {
         Command::CreateTable(new) => Some(new.db),
         Command::CreateRestore(new) => Some(new.db),
         Command::Define(definition) => defined(state, definition),
-        // Their parts are checked when they are applied.
+        // The nested commands are checked when they are applied.
         Command::Once { .. } | Command::Group(_) => None,
         Command::Bootstrap { .. }
         | Command::UseRules { .. }

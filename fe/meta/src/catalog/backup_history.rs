@@ -9,11 +9,11 @@ use coffer_proto::ids::{JobId, PartitionId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The history covers this many repositories, and a tablet has at most as many lasting compaction boundaries.
+/// Maximum repositories in the history, and thus maximum long-lived compaction boundaries per tablet.
 const MAX_REPOSITORIES: usize = 8;
 /// Backups per repository that are remembered in case newer ones are dropped.
 const RECENT_BACKUPS: usize = 8;
-/// Most records per repository, counting older backups that are still the newest of some partition.
+/// Maximum records per repository, including older backups that are still the newest of some partition.
 const MAX_BACKUPS: usize = 256;
 /// A backup stops being a compaction boundary after this time.
 const BOUNDARY_LIFETIME_MS: u64 = 35 * 86_400_000;
@@ -21,29 +21,30 @@ const BOUNDARY_LIFETIME_MS: u64 = 35 * 86_400_000;
 /// A finished backup with rows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastBackup {
-    /// Its job.
+    /// The id of the backup job.
     pub job: JobId,
     /// Its repository, which may have been dropped since.
     pub repository: RepositoryId,
-    /// Recognises the repository when it is created again.
+    /// The repository's folder, which identifies it if it is dropped and created again.
     pub folder: String,
     /// The snapshot's label.
     pub label: String,
     /// The snapshot's timestamp.
     pub timestamp: String,
-    /// Tells the snapshot from another one with the same label and timestamp.
+    /// Distinguishes the snapshot from another one with the same label and timestamp.
     pub pack_prefix: String,
-    /// False if the backends' rows may come from another branch, so that only equal hashes may be reused.
+    /// False if the backends' rows may come from a diverged history, so that only files with equal hashes may be
+    /// reused.
     pub same_lineage: bool,
-    /// Milliseconds since the epoch.
+    /// When the backup finished, in milliseconds since the epoch.
     pub finished_ms: u64,
-    /// Counts the backups to this repository that had changes.
+    /// Number of backups to this repository so far that contained changes.
     pub round: u64,
-    /// The partitions of which it is the newest backup in its repository.
+    /// The backed-up version of each partition for which this is the newest backup in its repository.
     pub versions: BTreeMap<PartitionId, u64>,
 }
 
-/// Newest first.
+/// A database's recent backups, newest first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupHistory(Vec<PastBackup>);
 
@@ -63,8 +64,8 @@ impl BackupHistory {
         self.0.iter().filter(|past| past.repository == repository.id || past.folder == folder).cloned().collect()
     }
 
-    /// Whether this state certainly did not take a snapshot: it has no record of it, although the records of that repository
-    /// are complete for its time.
+    /// Whether the snapshot was certainly not taken by this cluster state: it has no record, although the repository's
+    /// records are complete for its time.
     pub fn lacks(&self, repository: &Repository, label: &str, timestamp: &str) -> bool {
         let folder = folder(repository);
         let recent = self.0.iter().filter(|past| past.repository == repository.id || past.folder == folder);
@@ -78,7 +79,7 @@ impl BackupHistory {
         current.filter_map(move |past| past.versions.get(&partition).copied())
     }
 
-    /// Limits reuse of these backups to equal hashes.
+    /// Limits reuse from these backups to files with equal hashes.
     pub fn break_lineage(&mut self) {
         self.0.iter_mut().for_each(|past| past.same_lineage = false);
     }

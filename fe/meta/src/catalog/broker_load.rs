@@ -1,4 +1,5 @@
-//! What SHOW LOAD reports about a Broker Load, beyond its transaction. Paths and credentials are never stored.
+//! The Broker Load details that SHOW LOAD reports in addition to the transaction. Paths and credentials are never
+//! stored.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,19 +7,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct BrokerLoadJob {
-    /// Who submitted it.
+    /// The user who submitted the job.
     pub user: String,
     /// The statement's COMMENT.
     pub comment: String,
     /// The share of rows that may be filtered, as a decimal number.
     pub max_filter_ratio: String,
-    /// When its files were listed and reading began, milliseconds; 0 while it is pending.
+    /// When the files were listed and reading began, in milliseconds; 0 while the job is pending.
     pub started_ms: u64,
     /// How many readers share the files.
     pub readers: u64,
     /// Files to read.
     pub files: u64,
-    /// Their size.
+    /// Total size of the files.
     pub bytes: u64,
     /// Files read so far.
     pub read_files: u64,
@@ -26,10 +27,10 @@ pub struct BrokerLoadJob {
     pub read_bytes: u64,
     /// Rows in the files that were read.
     pub rows: u64,
-    /// Those that were invalid.
+    /// Rows rejected as invalid.
     pub filtered_rows: u64,
-    /// Those that WHERE excluded.
+    /// Rows excluded by WHERE.
     pub unselected_rows: u64,
-    /// Where a backend lists filtered rows; empty if there are none.
+    /// The backend URL that lists the filtered rows; empty if there are none.
     pub error_url: String,
 }

@@ -1,4 +1,4 @@
-//! The machines of the cluster, the repositories it knows, and its users.
+//! The cluster's frontends, backends, brokers and repositories.
 
 pub use crate::account::User;
 use crate::catalog::rate::RateLimits;
@@ -6,49 +6,49 @@ use coffer_proto::ids::{BackendId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A backend as added; what it reports lives in memory of the leader.
+/// A registered backend. Its reported status is kept only in the leader's memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backend {
-    /// Id.
+    /// The backend id.
     pub id: BackendId,
     /// Host as written in ALTER SYSTEM.
     pub host: String,
     /// gRPC port.
     pub port: u16,
-    /// Milliseconds since the epoch.
+    /// When the backend was added, in milliseconds since the epoch.
     pub added_ms: u64,
-    /// Its replicas move to others, and then it leaves.
+    /// Whether the backend is being decommissioned: its replicas move to other backends, and then it is removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub decommissioned: bool,
 }
 
 impl Backend {
-    /// "host:port".
+    /// The address as "host:port".
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 }
 
-/// A frontend as added.
+/// A registered frontend.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frontend {
-    /// Id in Raft; never used again.
+    /// The Raft node id; never reused.
     pub id: u64,
     /// Host as written in ALTER SYSTEM.
     pub host: String,
     /// gRPC port.
     pub port: u16,
-    /// Follows without a vote.
+    /// Whether the frontend replicates the log without voting.
     pub observer: bool,
-    /// Milliseconds since the epoch.
+    /// When the frontend was added, in milliseconds since the epoch.
     pub added_ms: u64,
-    /// What the process that joined under this id keeps in its metadata directory; `None` before it joined. Another one
-    /// must not take the id: the votes of the first would be forgotten.
+    /// The join token from the metadata directory of the process that claimed this id; `None` until one joins. No other
+    /// process may claim the id, because it would not know the first one's votes.
     pub token: Option<String>,
 }
 
 impl Frontend {
-    /// "host:port".
+    /// The address as "host:port".
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
@@ -59,56 +59,56 @@ impl Frontend {
     }
 }
 
-/// The brokers under one name, "host:port" each, in the order added.
+/// The brokers that share a name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BrokerGroup {
-    /// Addresses.
+    /// The brokers' addresses as "host:port", in the order they were added.
     pub addresses: Vec<String>,
-    /// How fast bytes may pass one of them, over all repositories, by address.
+    /// Rate limits by broker address. Each applies across all repositories.
     #[serde(default)]
     pub limits: BTreeMap<String, RateLimits>,
 }
 
-/// A repository.
+/// A registered backup repository.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repository {
-    /// Id.
+    /// The repository id.
     pub id: RepositoryId,
     /// Name in this cluster.
     pub name: String,
-    /// Name in the storage path; another cluster may have attached it under another.
+    /// The name in the storage path. Clusters may attach the same repository under different names.
     pub remote_name: String,
-    /// READ ONLY.
+    /// Whether the repository was created READ ONLY.
     pub read_only: bool,
-    /// How it is reached.
+    /// How the storage is accessed.
     pub access: Access,
-    /// ON LOCATION.
+    /// The ON LOCATION value.
     pub location: String,
-    /// With secrets: never print, use `coffer_stdx::secret::masked`.
+    /// Storage properties. They contain secrets: print them only through `coffer_stdx::secret::masked`.
     pub properties: BTreeMap<String, String>,
-    /// Milliseconds since the epoch.
+    /// Creation time, in milliseconds since the epoch.
     pub created_ms: u64,
-    /// How fast bytes may pass, all processes together; `None` when that was never limited.
+    /// Rate limits for all processes combined; `None` if no limit was ever set.
     #[serde(default)]
     pub limits: Option<RateLimits>,
 }
 
-/// Secrets stay out.
+/// Omits the properties, which contain secrets.
 impl std::fmt::Debug for Repository {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Repository").field("name", &self.name).field("location", &self.location).finish_non_exhaustive()
     }
 }
 
-/// WITH BROKER name, or the storage directly.
+/// How a repository's storage is accessed: through a broker (WITH BROKER) or directly.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Access {
     /// Through brokers of this name.
     Broker(String),
-    /// S3 in process.
+    /// S3, accessed directly.
     S3,
-    /// HDFS in process.
+    /// HDFS, accessed directly.
     Hdfs,
-    /// A directory in process.
+    /// A local directory, accessed directly.
     Local,
 }

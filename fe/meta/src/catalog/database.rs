@@ -15,11 +15,11 @@ pub const STANDBY: &str = "standby";
 pub const STANDBY_OWNER: &str = "standby_owner";
 /// The label of the snapshot that a standby holds.
 pub const STANDBY_SNAPSHOT: &str = "standby_snapshot";
-/// The timestamp of that snapshot.
+/// The timestamp of the snapshot that a standby holds.
 pub const STANDBY_TIMESTAMP: &str = "standby_timestamp";
-/// Says that a cutover verified a copy of this read-only database. It is removed when the database becomes writable.
+/// Records that a cutover verified a copy of this read-only database. Removed when the database becomes writable.
 pub(crate) const MOVED_TO: &str = "cofferctl.moved_to";
-/// Starts the property in which a migration records its last pass.
+/// Prefix of the property in which a migration records its last pass.
 const COPIED_PREFIX: &str = "cofferctl.copied.";
 /// `cofferctl migrate` keeps its state in properties with this prefix.
 const MIGRATION_PREFIX: &str = "cofferctl.";
@@ -40,25 +40,25 @@ pub(crate) fn is_on(properties: &BTreeMap<String, String>, key: &str) -> bool {
 /// A database and its tables.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Database {
-    /// Id.
+    /// The database id.
     pub id: DbId,
     /// Name, case-sensitive.
     pub name: String,
-    /// By id; names are unique, case-sensitive.
+    /// Tables by id. Names are unique and case-sensitive.
     pub tables: Map<TableId, Table>,
     /// Views, by id; no view has the name of a table.
     #[serde(default)]
     pub views: Map<TableId, View>,
-    /// As set; `replication_num` and `replication_allocation` are for tables that do not say.
+    /// Database properties. `replication_num` and `replication_allocation` are the defaults for its tables.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub properties: BTreeMap<String, String>,
-    /// Of a standby: the labels of the loads that its next restore brings.
+    /// For a standby, the labels of the loads contained in its next restore.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub pending_labels: Map<String, ()>,
 }
 
 impl Database {
-    /// Without tables.
+    /// Creates an empty database.
     pub fn new(id: DbId, name: &str) -> Database {
         Database {
             id,
@@ -80,12 +80,12 @@ impl Database {
         is_on(&self.properties, STANDBY)
     }
 
-    /// Whether a migration has copied it to a standby.
+    /// Whether a migration has copied this database to a standby.
     pub fn is_followed(&self) -> bool {
         self.properties.keys().any(|key| key.starts_with(COPIED_PREFIX))
     }
 
-    /// Whether a cutover has moved it to another cluster and left it read-only.
+    /// Whether a cutover has moved this database to another cluster and left it read-only.
     pub fn has_moved(&self) -> bool {
         self.is_read_only() && self.properties.contains_key(MOVED_TO)
     }

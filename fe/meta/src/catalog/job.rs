@@ -1,7 +1,7 @@
-//! Backup and restore job records: what is replicated of a job.
+//! The replicated records of backup and restore jobs.
 //!
-//! A record never holds file lists: those are in the manifests of the repository. Each state is a Raft entry of its own,
-//! so that operators see the states they know in order, and a new leader re-issues the actions of the current one.
+//! A record never holds file lists; those are in the repository's manifests. Each state change is its own Raft entry,
+//! so operators see every state in order, and a new leader reissues the actions of the current state.
 
 use crate::catalog::table::{FIRST_VERSION, Partition, Table, Tablet};
 use crate::catalog::view::View;
@@ -9,74 +9,74 @@ use coffer_proto::ids::{BackendId, DbId, JobId, RepositoryId, TableId, TabletId}
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How a job failed or ended: kind name and text; the first cause stays.
+/// Why a job failed or was cancelled. Only the first cause is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobError {
     /// `coffer_stdx::ErrorKind` name.
     pub kind: String,
-    /// Sentence.
+    /// The error message.
     pub message: String,
 }
 
-/// When things happened, milliseconds; 0 = not yet.
+/// The time of each job milestone, in milliseconds; 0 until it is reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobTimes {
-    /// Submitted.
+    /// When the job was submitted.
     pub created: u64,
-    /// Restore: metadata read and planned.
+    /// When the metadata was read and the restore planned. Restores only.
     pub meta_prepared: u64,
-    /// All snapshots made (backup) or all backends prepared (restore).
+    /// When all snapshots were taken (backup) or all backends were prepared (restore).
     pub snapshot_finished: u64,
-    /// All uploaded (backup) or downloaded (restore).
+    /// When the upload (backup) or download (restore) finished.
     pub transfer_finished: u64,
-    /// Ended, either way.
+    /// When the job finished or was cancelled.
     pub finished: u64,
 }
 
-/// BACKUP.
+/// The record of a BACKUP job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BackupJob {
-    /// Id.
+    /// The job id.
     pub id: JobId,
-    /// SnapshotName.
+    /// The snapshot's label, shown as SnapshotName.
     pub label: String,
-    /// Database.
+    /// The database being backed up.
     pub db: DbId,
-    /// Its name at submit.
+    /// The database's name when the job was submitted.
     pub db_name: String,
-    /// Repository.
+    /// The destination repository.
     pub repository: RepositoryId,
-    /// Its name at submit.
+    /// The repository's name when the job was submitted.
     pub repository_name: String,
-    /// Names as asked for, with partitions when given: SHOW's BackupObjs.
+    /// The requested objects, each with its partitions if any were listed. Shown as BackupObjs.
     pub objects: Vec<(String, Vec<String>)>,
-    /// `2022-04-08-15-52-29`, from the create time, UTC of the leader.
+    /// The snapshot's timestamp, such as `2022-04-08-15-52-29`: the creation time in UTC by the leader's clock.
     pub timestamp: String,
-    /// Seconds.
+    /// The job's timeout in seconds.
     pub timeout_s: u64,
-    /// Random hex that starts the id of every pack of this job.
+    /// Random hex prefix of the id of every pack that this job writes.
     pub pack_prefix: String,
     /// The schedule that started the job, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduledRun>,
-    /// Tables (with only the partitions of the job) as they were at the cut: versions pinned here. Emptied at the end.
+    /// The selected tables and partitions as of submission, which pins their versions. Cleared when the job ends.
     pub tables: Vec<Table>,
-    /// Views as they were at the cut.
+    /// The selected views as of submission.
     #[serde(default)]
     pub views: Vec<View>,
-    /// State.
+    /// The current state.
     pub state: BackupState,
-    /// Times.
+    /// Milestone times.
     pub times: JobTimes,
-    /// Totals known so far.
+    /// Bytes in the snapshots, as far as known.
     pub bytes: u64,
     /// Files in the snapshots.
     pub files: u64,
     /// Rows in the snapshots.
     pub rows: u64,
-    /// Why it was cancelled.
+    /// Why the job was cancelled.
     pub error: Option<JobError>,
-    /// Whether everything it owned on backends and, if cancelled, in the repository is gone.
+    /// Whether the job's files have been removed from the backends and, if it was cancelled, from the repository.
     pub cleaned: bool,
     /// `content = metadata_only`: tables without their rows.
     #[serde(default)]
@@ -87,33 +87,33 @@ pub struct BackupJob {
     /// Whether ON or EXCLUDE left out part of the database.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
-    /// The database's properties at the cut.
+    /// The database's properties as of submission.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub db_properties: BTreeMap<String, String>,
-    /// The share of `bytes` that earlier backups uploaded. Set when the upload is complete.
+    /// The part of `bytes` that earlier backups uploaded. Set when the upload is complete.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reused: u64,
-    /// What was left out, in words.
+    /// Messages about anything that the backup skipped.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// Of a cancelled job: whether its repository is looked through again.
+    /// For a cancelled job, the state of the follow-up sweep of its repository.
     #[serde(default)]
     pub sweep: Sweep,
-    /// How much of its timeout it used up, as far as its leaders wrote that down, each by its own clock; milliseconds.
+    /// Milliseconds of the timeout used so far, as recorded by successive leaders, each with its own clock.
     #[serde(default)]
     pub used_ms: u64,
 }
 
-/// What a cancelled backup wrote may appear in its repository after the clean-up: a storage ends an upload late, a backend
-/// that this cluster cannot reach goes on for a while, or rights were missing. So somebody looks again.
+/// A second cleanup of a cancelled backup's repository. Objects can remain or appear after the first: the storage may
+/// finish an upload late, an unreachable backend may keep writing, or permissions may have been missing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sweep {
-    /// Not planned.
+    /// No sweep is scheduled.
     #[default]
     No,
-    /// At this time, milliseconds since the epoch.
+    /// A sweep is due at this time, in milliseconds since the epoch.
     At(u64),
-    /// It was done, and nothing can be left.
+    /// The sweep is complete and no objects can remain.
     Over,
 }
 
@@ -122,19 +122,19 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl BackupJob {
-    /// The partitions whose files it backs up: those that ever took a load.
+    /// The partitions whose files the job backs up: those that have had at least one load.
     pub fn loaded_partitions(&self) -> impl Iterator<Item = (&Table, &Partition)> {
         let tables = self.tables.iter().filter(|_| !self.metadata_only);
         let all = tables.flat_map(|table| table.partitions.values().map(move |partition| (table, partition)));
         all.filter(|(_, partition)| partition.visible_version > FIRST_VERSION)
     }
 
-    /// Bytes that its finished upload tasks sent.
+    /// Bytes that the job's finished upload tasks sent.
     pub fn new_bytes(&self) -> u64 {
         self.uploaded(self.bytes, |part| part.data_bytes).saturating_sub(self.reused_bytes())
     }
 
-    /// Bytes that its finished upload tasks found in the repository.
+    /// Bytes that the job's finished upload tasks reused from the repository.
     pub fn reused_bytes(&self) -> u64 {
         self.uploaded(self.reused, |part| part.reused_bytes)
     }
@@ -150,40 +150,41 @@ impl BackupJob {
         }
     }
 
-    /// Whether only the history needs its record.
+    /// Whether no cleanup or sweep remains, so that the record is needed only as history.
     pub fn is_done(&self) -> bool {
         self.cleaned && !matches!(self.sweep, Sweep::At(_))
     }
 
-    /// Whether it writes to its repository, or removes what it wrote: a finished job does not, even before it is cleaned up.
+    /// Whether the job may still write to or delete from its repository. False once it is FINISHED, even before
+    /// cleanup.
     pub fn works_in_repository(&self) -> bool {
         !self.cleaned && self.state != BackupState::Finished
     }
 }
 
-/// The states operators poll, in order.
+/// The states of a backup job, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupState {
     /// Accepted, versions pinned.
     Pending,
-    /// Backends hard-link.
+    /// Backends hard-link the tablets' files.
     Snapshoting,
-    /// All snapshots exist; which backend holds which tablet's is decided and recorded.
+    /// All snapshots exist, and the backend that holds each tablet's snapshot is recorded.
     UploadSnapshot {
         /// Tablets by backend.
         holders: Vec<(BackendId, Vec<TabletId>)>,
     },
     /// Upload tasks run.
     Uploading {
-        /// Task number to work; numbers are those of the manifest parts.
+        /// The upload tasks by number, which is also the number of the manifest part.
         parts: BTreeMap<u32, UploadPart>,
     },
-    /// All data is up; `__meta` is being written.
+    /// All data is uploaded; `__meta` is being written.
     SaveMeta {
         /// Finished manifest parts.
         manifests: Vec<ManifestPart>,
     },
-    /// `__meta` is up; `__info`, the commit, is being written.
+    /// `__meta` is uploaded; `__info`, the commit point, is being written.
     UploadInfo {
         /// Finished manifest parts.
         manifests: Vec<ManifestPart>,
@@ -199,11 +200,11 @@ pub enum BackupState {
 /// One upload task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadPart {
-    /// Who uploads.
+    /// The backend that uploads.
     pub backend: BackendId,
-    /// Which tablets.
+    /// The tablets to upload.
     pub tablets: Vec<TabletId>,
-    /// Set when done.
+    /// The resulting manifest part, set when the task has finished.
     pub done: Option<ManifestPart>,
 }
 
@@ -212,85 +213,86 @@ pub struct UploadPart {
 pub struct ManifestPart {
     /// File name.
     pub name: String,
-    /// Its size.
+    /// Size of the file.
     pub bytes: u64,
-    /// Tablets in it.
+    /// Number of tablets listed.
     pub tablets: u64,
-    /// Bytes of the blobs it lists.
+    /// Total size of the listed blobs.
     pub data_bytes: u64,
-    /// The share of them that earlier backups uploaded.
+    /// The part of `data_bytes` that earlier backups uploaded.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub reused_bytes: u64,
-    /// Files it lists.
+    /// Number of files listed.
     #[serde(default)]
     pub files: u64,
 }
 
-/// RESTORE.
+/// The record of a RESTORE job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RestoreJob {
-    /// Id.
+    /// The job id.
     pub id: JobId,
     /// Label of the snapshot.
     pub label: String,
-    /// backup_timestamp.
+    /// The snapshot's timestamp (`backup_timestamp`).
     pub timestamp: String,
     /// Target database.
     pub db: DbId,
-    /// Its name at submit.
+    /// The database's name when the job was submitted.
     pub db_name: String,
-    /// Repository.
+    /// The source repository.
     pub repository: RepositoryId,
-    /// Its name at submit.
+    /// The repository's name when the job was submitted.
     pub repository_name: String,
     /// RestoreObjs, as JSON text for SHOW.
     pub objects: String,
-    /// Properties as given.
+    /// The statement's properties.
     pub properties: BTreeMap<String, String>,
-    /// Seconds.
+    /// The job's timeout in seconds.
     pub timeout_s: u64,
-    /// What will be there after the commit, with new ids and placements. Emptied at the end.
+    /// The tables to restore, with their new ids and placements. Cleared when the job ends.
     pub targets: Vec<RestoreTarget>,
-    /// Views that will be there after the commit, with new ids.
+    /// The views to restore, with their new ids.
     #[serde(default)]
     pub views: Vec<RestoreView>,
-    /// Manifest parts of the snapshot: file names.
+    /// File names of the snapshot's manifest parts.
     pub manifests: Vec<String>,
-    /// State.
+    /// The current state.
     pub state: RestoreState,
-    /// Times.
+    /// Milestone times.
     pub times: JobTimes,
-    /// Bytes of what is restored, times replicas.
+    /// Bytes to restore, counting every replica.
     pub bytes: u64,
-    /// Files, likewise.
+    /// Files to restore, counting every replica.
     pub files: u64,
-    /// The bytes of those that each backend gets, as planned at submit; empty when the sizes of tablets were not known, and
-    /// `bytes` and `files` are estimates.
+    /// The bytes planned for each backend at submission. Empty if tablet sizes were unknown, in which case `bytes` and
+    /// `files` are estimates.
     #[serde(default)]
     pub shares: Vec<(BackendId, u64)>,
-    /// Why it was cancelled.
+    /// Why the job was cancelled.
     pub error: Option<JobError>,
-    /// Whether everything it owned on backends is gone.
+    /// Whether the job's files have been removed from the backends.
     pub cleaned: bool,
-    /// What the statement asked for beyond the targets.
+    /// The statement's options.
     #[serde(default)]
     pub options: RestoreOptions,
-    /// Replicas that other backends took over, in order; `targets` keep the first placement.
+    /// Replicas reassigned to other backends, in order. `targets` keeps the original placement.
     #[serde(default)]
     pub moves: Vec<ReplicaMove>,
-    /// How often something was downloaded again because a backend had lost it.
+    /// Number of times a download was repeated because a backend had lost its files.
     #[serde(default)]
     pub repeats: u32,
-    /// What will not be as in the snapshot, in words.
+    /// Messages about differences between the snapshot and the restored objects.
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// As of a backup.
+    /// Milliseconds of the timeout used so far; see [`BackupJob::used_ms`].
     #[serde(default)]
     pub used_ms: u64,
     /// Where the bytes of each finished download task came from. Summed into one entry at the end.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<u32, RestoredBytes>,
-    /// `purge_replaced`: what the switch removed. The job claims these tablets until running queries have had time to end.
+    /// The tables removed by the catalog switch under `purge_replaced`. The job keeps their tablets until running
+    /// queries have had time to end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub purged: Vec<Table>,
 }
@@ -316,14 +318,14 @@ impl std::iter::Sum for RestoredBytes {
     }
 }
 
-/// How the replicas of a restore get their files. Emptied at the end.
+/// How the replicas of a restore get their files. Cleared when the job ends.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferPlan {
     /// For each tablet of the targets in order, the position of the replica that reads the repository. Empty if the
     /// manifests were not read at submit.
     pub readers: Vec<u32>,
-    /// Local partitions that may have files of a snapshot's partition, best first. A partition is named by its first tablet;
-    /// the ids of a local one are consecutive.
+    /// For each snapshot partition, the local partitions that may have its files, best first. A partition is identified
+    /// by its first tablet id; a local partition's tablet ids are consecutive.
     pub donors: BTreeMap<TabletId, Vec<TabletId>>,
     /// Identifies the snapshot in the backup history.
     pub pack_prefix: String,
@@ -332,45 +334,46 @@ pub struct TransferPlan {
 }
 
 impl TransferPlan {
-    /// What backends report for replicas restored from this tablet of the snapshot, so that a later restore finds them.
+    /// The key that backends report for replicas restored from this snapshot tablet, so that a later restore finds
+    /// them.
     pub fn source_key(&self, source: TabletId) -> u64 {
         self.source_cluster ^ source.0
     }
 }
 
-/// Switches of RESTORE that act after the submit.
+/// The RESTORE options that take effect after submission.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreOptions {
-    /// `allow_load`: tables that are overwritten take loads until COMMIT; what goes into overwritten partitions is lost.
+    /// `allow_load`: overwritten tables accept loads until COMMIT. Rows loaded into overwritten partitions are lost.
     #[serde(default)]
     pub allow_load: bool,
-    /// `clean_partitions`: partitions of restored tables that are not restored are dropped with the switch.
+    /// `clean_partitions`: the catalog switch drops those partitions of restored tables that are not being restored.
     #[serde(default)]
     pub clean_partitions: bool,
-    /// `clean_tables`: tables that are dropped with the switch, as the database was at submit.
+    /// `clean_tables`: the tables that the catalog switch drops, chosen at submission.
     #[serde(default)]
     pub drop_tables: Vec<TableId>,
-    /// What is replaced or dropped goes to the recycle bin.
+    /// Whether replaced and dropped objects go to the recycle bin.
     #[serde(default)]
     pub recycle: bool,
-    /// `clean_tables`: views that are dropped with the switch.
+    /// `clean_tables`: the views that the catalog switch drops.
     #[serde(default)]
     pub drop_views: Vec<TableId>,
-    /// From COMMIT on nothing is loaded into what the switch takes away, so that all of it can go to the recycle bin, views
-    /// too. Jobs of earlier versions do without.
+    /// Whether loads into everything that the switch removes are refused from COMMIT on, so that all of it, including
+    /// views, can go to the recycle bin. False in jobs of earlier versions.
     #[serde(default)]
     pub settles: bool,
-    /// Tables that are there, and the periods that they reserve from the switch on: their dynamic partitions would drop what
-    /// was just restored.
+    /// History periods to reserve on existing tables at the switch, so that dynamic partitioning does not drop the
+    /// restored partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reserves: Vec<(TableId, String)>,
     /// `mirror`: the switch removes every table and view of the database, whatever its name or kind.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirror: bool,
-    /// `purge_replaced`: what is replaced or dropped is erased.
+    /// `purge_replaced`: replaced and dropped objects are erased permanently.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub purge: bool,
-    /// Without it, as before metadata rules 8, every replica downloads all its files.
+    /// The transfer plan. Without one, as before feature version 8, every replica downloads all its files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer: Option<TransferPlan>,
 }
@@ -382,12 +385,12 @@ impl RestoreOptions {
     }
 }
 
-/// A backend was lost during a restore.
+/// The reassignment of replicas from a backend that was lost during a restore.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaMove {
-    /// Who was to hold replicas.
+    /// The lost backend.
     pub from: BackendId,
-    /// Who holds which instead; a tablet that is not named does with the replicas it has left.
+    /// The new backend for each tablet. A tablet that is not listed keeps only its remaining replicas.
     pub to: Vec<(TabletId, BackendId)>,
 }
 
@@ -396,7 +399,7 @@ pub struct ReplicaMove {
 pub struct RestoreView {
     /// The new view.
     pub view: View,
-    /// Whether one of its name gives way.
+    /// Whether it replaces an existing view of the same name.
     #[serde(default)]
     pub replaces: bool,
 }
@@ -404,31 +407,31 @@ pub struct RestoreView {
 /// One table of a restore.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RestoreTarget {
-    /// The new table (name and all), or, when `into` is set, only its partitions count.
+    /// The table to create. When `into` is set, only its partitions are used.
     pub table: Table,
-    /// Existing table that takes the partitions (those of the same name are replaced), or `None`: a new table.
+    /// The existing table that receives the partitions, replacing those of the same name; `None` for a new table.
     pub into: Option<TableId>,
-    /// New tablet to tablet in the snapshot.
+    /// Pairs of a new tablet and its source tablet in the snapshot.
     pub sources: Vec<(TabletId, TabletId)>,
-    /// `atomic_restore`: the existing table whose place the new one takes as a whole; `into` is not set then.
+    /// `atomic_restore`: the existing table that the new one replaces entirely. Excludes `into`.
     #[serde(default)]
     pub replaces: Option<TableId>,
 }
 
 impl RestoreTarget {
-    /// Whether it brings a table of a name that is not there.
+    /// Whether the target creates a table under an unused name.
     pub fn is_new(&self) -> bool {
         self.into.is_none() && self.replaces.is_none()
     }
 
-    /// Whether it changes this table or takes its place.
+    /// Whether the target modifies or replaces `table`.
     pub fn changes(&self, table: TableId) -> bool {
         self.into == Some(table) || self.replaces == Some(table)
     }
 }
 
 impl RestoreJob {
-    /// Whether the switch takes a partition away: it is overwritten or dropped, alone or with its table.
+    /// Whether the catalog switch overwrites or drops a partition, alone or with its table.
     pub fn takes(&self, table: TableId, partition: &Partition) -> bool {
         let taken = |target: &RestoreTarget| {
             let mut restored = target.table.partitions.values();
@@ -440,8 +443,8 @@ impl RestoreJob {
         self.options.drop_tables.contains(&table) || self.targets.iter().any(taken)
     }
 
-    /// Whether loads into a partition are refused now: all the time where it is overwritten and `allow_load` is not set, and
-    /// in COMMIT wherever the switch takes it away.
+    /// Whether the job currently blocks loads into a partition: throughout if it overwrites the partition without
+    /// `allow_load`, and during COMMIT if the switch removes the partition.
     pub fn keeps_loads_out(&self, table: TableId, partition: &Partition) -> bool {
         let closing = self.options.settles && self.state == RestoreState::Commit;
         let overwrites = || !self.options.allow_load && self.targets.iter().any(|target| target.into == Some(table));
@@ -462,7 +465,7 @@ impl RestoreJob {
     }
 }
 
-/// The states operators poll, in order.
+/// The states of a restore job, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreState {
     /// Accepted and planned.
@@ -471,23 +474,23 @@ pub enum RestoreState {
     Snapshoting,
     /// Ready to send downloads.
     Download,
-    /// Backends download; the tasks that are done.
+    /// Backends download the tablets.
     Downloading {
         /// Numbers of finished tasks; the plan is a pure function of the record.
         done: Vec<u32>,
     },
-    /// All replicas are complete below the job's directories; backends move them into place.
+    /// All replicas are complete in the job's directories; backends move them into place.
     Commit,
-    /// The catalog switched in one entry; backends drop what was replaced.
+    /// The catalog has switched in one log entry; backends drop the replaced tablets.
     Committing,
-    /// Restored.
+    /// The restore succeeded.
     Finished,
     /// Failed or cancelled, see `error`.
     Cancelled,
 }
 
 impl BackupState {
-    /// The name operators poll.
+    /// The state as SHOW BACKUP prints it.
     pub fn name(&self) -> &'static str {
         match self {
             BackupState::Pending => "PENDING",
@@ -515,14 +518,14 @@ impl BackupState {
         }
     }
 
-    /// Whether nothing more will happen.
+    /// Whether the state is final.
     pub fn is_over(&self) -> bool {
         matches!(self, BackupState::Finished | BackupState::Cancelled)
     }
 }
 
 impl RestoreState {
-    /// The name operators poll.
+    /// The state as SHOW RESTORE prints it.
     pub fn name(&self) -> &'static str {
         match self {
             RestoreState::Pending => "PENDING",
@@ -550,7 +553,7 @@ impl RestoreState {
         }
     }
 
-    /// Whether nothing more will happen.
+    /// Whether the state is final.
     pub fn is_over(&self) -> bool {
         matches!(self, RestoreState::Finished | RestoreState::Cancelled)
     }

@@ -5,12 +5,12 @@ use crate::catalog::map::Map;
 use crate::limits;
 use serde::{Deserialize, Serialize};
 
-/// What the metadata knows about the snapshots of one schedule.
+/// The record of the snapshots that one schedule took or adopted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
-    /// The schedule's sequence number when metadata rules 10 took effect. Earlier snapshots were not recorded.
+    /// The schedule's sequence number when feature version 10 took effect. Earlier snapshots were not recorded.
     pub(crate) inherited: u64,
-    /// By label.
+    /// The recorded snapshots by label.
     pub(crate) snapshots: Map<String, Entry>,
     pub(crate) unowned: u64,
     pub(crate) paused_by_recovery: bool,
@@ -19,7 +19,7 @@ pub struct Ledger {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) sequence: u64,
-    /// DELETEs had removed every row that its files store.
+    /// Whether DELETEs had removed every row stored in the snapshot's files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) all_deleted: bool,
 }
@@ -30,12 +30,12 @@ impl Ledger {
         self.entry(label).is_some_and(|entry| entry.sequence == sequence)
     }
 
-    /// Whether the schedule issued this sequence number before it recorded its snapshots.
+    /// Whether the schedule issued this sequence number before it had a ledger.
     pub fn inherits(&self, sequence: u64) -> bool {
         sequence <= self.inherited
     }
 
-    /// Whether the snapshot is known to restore no row, although it has files.
+    /// Whether the snapshot is known to restore no rows, although it has files.
     pub fn is_all_deleted(&self, label: &str) -> bool {
         self.entry(label).is_some_and(|entry| entry.all_deleted)
     }
@@ -50,7 +50,7 @@ impl Ledger {
         self.unowned
     }
 
-    /// Whether a metadata recovery paused the schedule, and nobody has resumed it.
+    /// Whether a metadata recovery paused the schedule and it has not been resumed since.
     pub fn is_paused_by_recovery(&self) -> bool {
         self.paused_by_recovery
     }
@@ -59,7 +59,7 @@ impl Ledger {
         self.snapshots.get(&label.to_owned())
     }
 
-    /// At the limit the oldest entry is dropped, and its snapshot stays until it is adopted.
+    /// Records a snapshot. At the limit the oldest entry is evicted, and its snapshot is kept until it is adopted.
     pub(crate) fn record(&mut self, label: &str, sequence: u64) {
         self.snapshots.insert(label.to_owned(), Entry { sequence, all_deleted: false });
         if self.snapshots.len() > limits::MAX_LEDGER_SNAPSHOTS

@@ -1,8 +1,8 @@
-//! An ordered map whose copies share what they hold.
+//! An ordered copy-on-write map.
 //!
-//! A copy of the whole replicated state costs a handful of reference counts, whatever the number of tablets: that is how a
-//! snapshot is taken between two entries of the log, and how a query pins what it reads. The first change after a copy
-//! copies one level of the path to what changes (the map of pointers, then the value), never the tree.
+//! Cloning the whole replicated state costs a few reference counts, regardless of the number of tablets. Raft snapshots
+//! and queries use this to pin a state. The first change after a clone copies only the path to the changed value (the
+//! map of pointers, then the value), never the whole tree.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, btree_map};
@@ -19,21 +19,21 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Map::default()
     }
 
-    /// The value of a key, to change it.
+    /// A mutable reference to a key's value.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        // Asked for in vain, nothing is copied.
+        // Avoid the copy when the key is absent.
         if !self.0.contains_key(key) {
             return None;
         }
         Arc::make_mut(&mut self.0).get_mut(key).map(Arc::make_mut)
     }
 
-    /// Put a value in; the one that was there comes back.
+    /// Inserts a value and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         Arc::make_mut(&mut self.0).insert(key, Arc::new(value)).map(Arc::unwrap_or_clone)
     }
 
-    /// Take a value out.
+    /// Removes a key and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         if !self.0.contains_key(key) {
             return None;
@@ -41,7 +41,7 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Arc::make_mut(&mut self.0).remove(key).map(Arc::unwrap_or_clone)
     }
 
-    /// Keep what the predicate wants.
+    /// Keeps only the entries for which `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
         if self.0.iter().all(|(key, value)| keep(key, value)) {
             return;
@@ -49,7 +49,7 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Arc::make_mut(&mut self.0).retain(|key, value| keep(key, value));
     }
 
-    /// Every value in the order of keys, to change it.
+    /// Mutable references to all values, in key order.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut)
     }
@@ -59,7 +59,7 @@ impl<K: Ord + Clone, V: Clone> Map<K, V> {
         Arc::unwrap_or_clone(self.0).into_values().map(Arc::unwrap_or_clone)
     }
 
-    /// Forget everything.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         *self = Map::default();
     }
@@ -71,17 +71,17 @@ impl<K: Ord, V> Map<K, V> {
         self.0.get(key).map(|value| &**value)
     }
 
-    /// Whether there is a value.
+    /// Whether the map contains the key.
     pub fn contains_key(&self, key: &K) -> bool {
         self.0.contains_key(key)
     }
 
-    /// How many there are.
+    /// The number of entries.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Whether the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -101,13 +101,13 @@ impl<K: Ord, V> Map<K, V> {
         self.0.iter().map(pair)
     }
 
-    /// The pairs of some keys in order.
+    /// The entries in a key range, in order.
     pub fn range(&self, keys: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.0.range(keys).map(pair)
     }
 }
 
-/// Pairs in the order of keys.
+/// An iterator over the entries in key order.
 pub type Iter<'a, K, V> = std::iter::Map<btree_map::Iter<'a, K, Arc<V>>, fn((&'a K, &'a Arc<V>)) -> (&'a K, &'a V)>;
 
 fn pair<'a, K, V>((key, value): (&'a K, &'a Arc<V>)) -> (&'a K, &'a V) {
@@ -132,7 +132,7 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Map<K, V> {
     }
 }
 
-/// Copies that were never changed are found equal without a look inside.
+/// Unmodified clones are compared by pointer.
 impl<K: PartialEq, V: PartialEq> PartialEq for Map<K, V> {
     fn eq(&self, other: &Map<K, V>) -> bool {
         if Arc::ptr_eq(&self.0, &other.0) {
@@ -214,7 +214,6 @@ mod tests {
         assert!(Arc::ptr_eq(&map.0, &copy.0));
         map.get_mut(&1).unwrap().push('!');
         assert_eq!((map[&1].as_str(), copy[&1].as_str()), ("a!", "a"));
-        // What did not change is still one value.
         assert!(Arc::ptr_eq(&map.0[&2], &copy.0[&2]));
         assert_ne!(map, copy);
         assert_eq!(map.insert(1, "a".to_owned()), Some("a!".to_owned()));

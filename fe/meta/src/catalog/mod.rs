@@ -1,4 +1,4 @@
-//! The objects of the catalog as plain values: no locks, no ids handed out, no I/O.
+//! Catalog objects as plain values, without locks, id allocation or I/O.
 
 pub mod backup_history;
 pub mod broker_load;

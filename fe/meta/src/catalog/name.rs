@@ -3,8 +3,8 @@
 /// `[db.]name`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectName {
-    /// Database; the session's when absent.
+    /// The database; `None` means the session's current one.
     pub database: Option<String>,
-    /// Table, label, ...
+    /// The name of the table, label or other object.
     pub name: String,
 }

@@ -1,4 +1,4 @@
-//! Tables that keep only their newest partitions, by StarRocks' or Doris' property. Pure.
+//! Partition retention: the StarRocks and Doris properties that keep only a table's newest partitions. No I/O.
 
 use super::table::{Partition, Table};
 use coffer_proto::ids::PartitionId;
@@ -6,11 +6,11 @@ use coffer_table::calendar::DAY_US;
 use coffer_table::{Bound, Scalar};
 use std::collections::BTreeMap;
 
-/// StarRocks: how many of the partitions that have begun are kept.
+/// StarRocks: the number of partitions to keep, counting only those whose range has begun.
 pub const LIVE_NUMBER: &str = "partition_live_number";
-/// Doris: how many of the partitions that have ended are kept.
+/// Doris: the number of partitions to keep, counting only those whose range has ended.
 pub const RETENTION_COUNT: &str = "partition.retention_count";
-/// Both.
+/// Both retention properties.
 pub const KEYS: [&str; 2] = [LIVE_NUMBER, RETENTION_COUNT];
 
 /// The property that is set, and its count. A count below 1 keeps everything.
@@ -18,7 +18,7 @@ pub fn limit(properties: &BTreeMap<String, String>) -> Option<(&'static str, usi
     KEYS.into_iter().find_map(|key| Some((key, properties.get(key)?.trim().parse().ok().filter(|count| *count > 0)?)))
 }
 
-/// The partitions to drop at this time, UTC.
+/// The partitions that have expired at `now_ms`, in UTC.
 pub fn expired(table: &Table, now_ms: u64) -> Vec<PartitionId> {
     let Some((key, count)) = limit(&table.properties) else { return Vec::new() };
     let now_us = i64::try_from(now_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);

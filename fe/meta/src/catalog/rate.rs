@@ -1,43 +1,43 @@
-//! How fast an operator lets bytes pass.
+//! Bandwidth limits set by an operator.
 
 use serde::{Deserialize, Serialize};
 
 /// Bytes per second, all processes together; 0: no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateLimits {
-    /// Into the storage.
+    /// The limit for writes to the storage.
     #[serde(default)]
     pub upload: u64,
-    /// Out of the storage.
+    /// The limit for reads from the storage.
     #[serde(default)]
     pub download: u64,
 }
 
-/// A change of [`RateLimits`]; what it does not name stays.
+/// A change to [`RateLimits`]. `None` leaves a limit unchanged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RateChange {
-    /// Into the storage.
+    /// The new limit for writes to the storage.
     #[serde(default)]
     pub upload: Option<u64>,
-    /// Out of the storage.
+    /// The new limit for reads from the storage.
     #[serde(default)]
     pub download: Option<u64>,
 }
 
 impl RateChange {
-    /// Whether it names nothing.
+    /// Whether the change sets neither limit.
     pub fn is_empty(self) -> bool {
         self == RateChange::default()
     }
 
-    /// What holds after it.
+    /// The limits that result from applying this change to `before`.
     pub fn of(self, before: RateLimits) -> RateLimits {
         RateLimits { upload: self.upload.unwrap_or(before.upload), download: self.download.unwrap_or(before.download) }
     }
 }
 
 impl RateLimits {
-    /// The even share of one of `carriers` processes; what is limited stays limited.
+    /// An equal share for one of `carriers` processes, rounded up so that a limit never becomes 0 (unlimited).
     pub fn share(self, carriers: u64) -> RateLimits {
         let share = |limit: u64| limit.div_ceil(carriers.max(1));
         RateLimits { upload: share(self.upload), download: share(self.download) }

@@ -1,5 +1,5 @@
-//! Recovery epochs. `coffer-fe import` and `recover-single` each start one, because backends may then hold what this state
-//! never recorded.
+//! Recovery epochs. `coffer-fe import` and `recover-single` each start one, because backends may then hold data that
+//! this state never recorded.
 
 use crate::catalog::map::Map;
 use crate::catalog::table::{Partition, Tablet};
@@ -15,11 +15,11 @@ pub struct Recovery {
     pub(crate) started_ms: u64,
     /// Backends that have not reported their replicas in this epoch.
     pub(crate) waiting: BTreeSet<BackendId>,
-    /// Of each partition that existed at the recovery.
+    /// The lineage of each partition that existed at the recovery.
     pub(crate) lineages: Map<PartitionId, Lineage>,
-    /// Partitions that kept later loads, with the version that the recovered metadata had.
+    /// Partitions that kept loads newer than the recovered metadata, each with the version that the metadata had.
     pub(crate) rolled_forward: Map<PartitionId, u64>,
-    /// Tables that kept later column changes.
+    /// Tables that kept column changes newer than the recovered metadata.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) altered: BTreeSet<TableId>,
 }
@@ -35,17 +35,17 @@ impl Recovery {
         self.started_ms
     }
 
-    /// Whether a backend has yet to report its replicas. Until then they may hold rows of another history.
+    /// Whether a backend has yet to report its replicas. Until then they may hold rows of a diverged history.
     pub fn awaits(&self, backend: BackendId) -> bool {
         self.waiting.contains(&backend)
     }
 
-    /// `None` for a partition that was created in this epoch.
+    /// A partition's lineage; `None` if the partition was created in this epoch.
     pub fn lineage(&self, partition: PartitionId) -> Option<&Lineage> {
         self.lineages.get(&partition)
     }
 
-    /// The partitions that kept later loads, each with the version that the recovered metadata had.
+    /// The partitions that kept loads newer than the recovered metadata, each with the version that the metadata had.
     pub fn rolled_forward(&self) -> impl Iterator<Item = (PartitionId, u64)> {
         self.rolled_forward.iter().map(|(id, version)| (*id, *version))
     }
@@ -66,9 +66,9 @@ impl Recovery {
     }
 }
 
-/// Says which epoch issued each version of a partition: pairs of an epoch and its first version, in ascending order. Earlier
-/// versions belong to the epoch that created the partition. Two replicas with the same version have the same rows only if
-/// their lineages agree up to it.
+/// Records which epoch issued each version of a partition, as ascending pairs of an epoch and its first version.
+/// Earlier versions belong to the epoch that created the partition. Two replicas with the same version have the same
+/// rows only if their lineages agree up to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lineage(Vec<(u64, u64)>);
 
@@ -78,7 +78,7 @@ impl Lineage {
         self.0.iter().rfind(|(_, first)| *first <= version).map_or(0, |(epoch, _)| *epoch)
     }
 
-    /// The last version, at most `limit`, up to which both agree.
+    /// The last version, at most `limit`, up to which both lineages agree.
     pub fn shared_with(&self, other: &Lineage, limit: u64) -> u64 {
         let starts = self.0.iter().chain(&other.0).map(|(_, first)| *first);
         let forks = starts.filter(|first| self.epoch_of(*first) != other.epoch_of(*first));

@@ -1,4 +1,4 @@
-//! The recycle bin: what was dropped and can be brought back for a while.
+//! The recycle bin: dropped objects that can be recovered for a limited time.
 
 use crate::catalog::database::Database;
 use crate::catalog::table::{Partition, Table, Tablet};
@@ -6,47 +6,47 @@ use crate::catalog::view::View;
 use coffer_proto::ids::{DbId, TableId};
 use serde::{Deserialize, Serialize};
 
-/// Something that was dropped.
+/// An entry of the recycle bin.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BinEntry {
-    /// It.
+    /// The dropped object.
     pub what: Dropped,
-    /// When, milliseconds since the epoch.
+    /// When the object was dropped, in milliseconds since the epoch.
     pub dropped_ms: u64,
 }
 
-/// What was dropped.
+/// A dropped object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Dropped {
-    /// A database with all that was in it then.
+    /// A database with its contents at the time of the drop.
     Database(Database),
     /// A table.
     Table {
-        /// Of this database.
+        /// The database that contained the table.
         db: DbId,
-        /// It.
+        /// The dropped table.
         table: Table,
     },
     /// A partition.
     Partition {
-        /// Of this database.
+        /// The database that contained the partition.
         db: DbId,
-        /// Of this table.
+        /// The table that contained the partition.
         table: TableId,
-        /// It.
+        /// The dropped partition.
         partition: Partition,
     },
     /// A view.
     View {
-        /// Of this database.
+        /// The database that contained the view.
         db: DbId,
-        /// It.
+        /// The dropped view.
         view: View,
     },
 }
 
 impl Dropped {
-    /// Database, Table, Partition or View.
+    /// The object's kind: "Database", "Table", "Partition" or "View".
     pub fn kind(&self) -> &'static str {
         match self {
             Dropped::Database(_) => "Database",
@@ -56,7 +56,7 @@ impl Dropped {
         }
     }
 
-    /// The name it had.
+    /// The object's name when it was dropped.
     pub fn name(&self) -> &str {
         match self {
             Dropped::Database(database) => &database.name,
@@ -66,7 +66,7 @@ impl Dropped {
         }
     }
 
-    /// The id it had and has again when it comes back.
+    /// The object's id, which it keeps when recovered.
     pub fn id(&self) -> u64 {
         match self {
             Dropped::Database(database) => database.id.0,
@@ -76,7 +76,7 @@ impl Dropped {
         }
     }
 
-    /// The database it was or was in, and the table or view, where there is one.
+    /// The ids of the object's database and, unless it is a database, of its table or view.
     pub fn place(&self) -> (DbId, Option<TableId>) {
         match self {
             Dropped::Database(database) => (database.id, None),
@@ -86,7 +86,7 @@ impl Dropped {
         }
     }
 
-    /// Whether another is of the same kind, place and name, so that only an id tells them apart.
+    /// Whether `other` has the same kind, parent and name, so that only the id distinguishes them.
     pub fn is_namesake(&self, other: &Dropped) -> bool {
         let same_place = match (self, other) {
             (Dropped::Database(_), Dropped::Database(_)) => true,
@@ -98,7 +98,7 @@ impl Dropped {
         same_place && self.name() == other.name()
     }
 
-    /// Its partitions.
+    /// All partitions in the dropped object.
     pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
         let (database, table, alone) = match self {
             Dropped::Database(database) => (Some(database), None, None),
@@ -110,7 +110,7 @@ impl Dropped {
         tables.flat_map(|table| table.partitions.values()).chain(alone)
     }
 
-    /// Its tablets.
+    /// All tablets in the dropped object.
     pub fn tablets(&self) -> impl Iterator<Item = &Tablet> {
         self.partitions().flat_map(|partition| &partition.tablets)
     }

@@ -18,19 +18,19 @@ pub const GLOBAL: &str = "";
 /// A backup schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
-    /// Random for each CREATE. Retention recognises its snapshots by it.
+    /// A random id for each CREATE. Retention uses it to recognise the schedule's snapshots.
     pub id: String,
     /// The definition.
     pub spec: ScheduleSpec,
-    /// When it was created.
+    /// When the schedule was created.
     pub created_ms: u64,
-    /// Whether slots are ignored.
+    /// Whether the schedule is paused, so that its time slots are skipped.
     pub paused: bool,
     /// The time from which EVERY counts.
     pub origin_ms: u64,
     /// Slots up to this time have been handled.
     pub cursor_ms: u64,
-    /// Raised by every statement and every move of the cursor.
+    /// Incremented by every statement and every change of `cursor_ms`.
     pub revision: u64,
     /// The sequence number of the newest job.
     pub sequence: u64,
@@ -103,7 +103,7 @@ pub struct Selection {
     pub all_tables: bool,
     /// ON (ALL VIEWS).
     pub all_views: bool,
-    /// Tables and views, each with partitions; none means all.
+    /// Tables and views, each with its partitions; an empty partition list means all.
     pub named: Vec<(String, Vec<String>)>,
 }
 
@@ -130,11 +130,11 @@ pub struct Target {
     pub job: Option<JobId>,
     /// The newest successful run.
     pub success: Option<Success>,
-    /// The newest failure since then.
+    /// The newest failure since the last success.
     pub error: Option<Failure>,
     /// When the newest successful full backup started.
     pub full_ms: Option<u64>,
-    /// Successful incremental backups since then.
+    /// Successful incremental backups since the last full one.
     pub incrementals: u64,
     /// Whether retention has yet to complete for `success`.
     pub retention_pending: bool,
@@ -149,16 +149,16 @@ pub struct Success {
     pub label: String,
     /// See [`ScheduledRun::sequence`].
     pub sequence: u64,
-    /// When it finished.
+    /// When the run finished.
     pub finished_ms: u64,
 }
 
 /// A recorded error.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// When it happened.
+    /// When the error occurred.
     pub at_ms: u64,
-    /// The cause.
+    /// The error message.
     pub message: String,
 }
 

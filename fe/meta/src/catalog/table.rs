@@ -7,46 +7,46 @@ use coffer_table::{KeyRange, Layout, LayoutPartition, Schema};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The version of a partition that never took a load: empty, nothing on any disk.
+/// The version of a partition that has had no load. It is empty and has no files on disk.
 pub const FIRST_VERSION: u64 = 1;
 
 /// A table.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Table {
-    /// Id.
+    /// The table id.
     pub id: TableId,
     /// Name as created.
     pub name: String,
-    /// Columns.
+    /// The table's columns.
     pub schema: Schema,
     /// RANGE or LIST partition columns; empty when unpartitioned.
     pub partition_columns: Vec<String>,
-    /// How new partitions are made.
+    /// How new partitions are created.
     #[serde(default)]
     pub partitioning: Partitioning,
     /// HASH bucket columns; empty for RANDOM.
     pub bucket_columns: Vec<String>,
-    /// Properties as set, those of dynamic partitions and `colocate_with` among them, and INDEX definitions under
-    /// keys that begin with `index:`; `replication_num` is always there.
+    /// Table properties, including dynamic partition settings, `colocate_with`, and INDEX definitions under keys that
+    /// begin with `index:`. `replication_num` is always present.
     pub properties: BTreeMap<String, String>,
-    /// COMMENT.
+    /// The table's COMMENT.
     pub comment: String,
-    /// Milliseconds since the epoch.
+    /// Creation time, in milliseconds since the epoch.
     pub created_ms: u64,
-    /// Whether a DELETE was ever done: backups of it need a reader that knows what that is.
+    /// Whether a DELETE ever ran on the table. Its backups then need a reader that supports deletes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_deletes: bool,
-    /// By id; names are unique ignoring ASCII case.
+    /// Partitions by id. Names are unique, ignoring ASCII case.
     pub partitions: Map<PartitionId, Partition>,
 }
 
 /// How the partitions of a table are made.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partitioning {
-    /// LIST instead of RANGE.
+    /// Whether the table is partitioned by LIST rather than RANGE.
     #[serde(default)]
     pub list: bool,
-    /// Buckets of a new partition; 0: as the partitions there are.
+    /// Bucket count of a new partition; 0 means the same as the newest existing partition.
     #[serde(default)]
     pub buckets: u32,
 }
@@ -54,31 +54,31 @@ pub struct Partitioning {
 /// A partition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Partition {
-    /// Id.
+    /// The partition id.
     pub id: PartitionId,
-    /// Name; that of the table when unpartitioned.
+    /// The partition's name, which is the table's name if the table is unpartitioned.
     pub name: String,
     /// Key range or list; `None` when the table is unpartitioned.
     pub range: Option<KeyRange>,
     /// Replicas per tablet.
     pub replication_num: u32,
-    /// What queries and backups see.
+    /// The version that queries and backups read.
     pub visible_version: u64,
-    /// When that became visible, milliseconds.
+    /// When `visible_version` became visible, in milliseconds.
     pub visible_ms: u64,
     /// The last version given to a committed load, at least `visible_version`.
     pub committed_version: u64,
-    /// In bucket order.
+    /// The tablets in bucket order.
     pub tablets: Vec<Tablet>,
 }
 
 impl Partition {
-    /// Whether all loads into it can be seen.
+    /// Whether every committed load is visible.
     pub fn is_settled(&self) -> bool {
         self.committed_version <= self.visible_version
     }
 
-    /// Whether a tablet of it has fewer replicas than it should, because their number was raised.
+    /// Whether a tablet has fewer replicas than `replication_num`, because that was raised.
     pub fn lacks_replicas(&self, tablet: &Tablet) -> bool {
         tablet.replicas.len() < self.replication_num as usize
     }
@@ -87,7 +87,7 @@ impl Partition {
 /// A tablet and the backends that hold its replicas.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tablet {
-    /// Id.
+    /// The tablet id.
     pub id: TabletId,
     /// Distinct backends, in placement order.
     pub replicas: Vec<BackendId>,
@@ -95,10 +95,10 @@ pub struct Tablet {
 
 /// The property that names the colocation group.
 pub const COLOCATE_WITH: &str = "colocate_with";
-/// The property that names periods of which dynamic partitions drop nothing: `[2024-01-01,2024-01-31],[...]`, or NULL.
+/// The property listing periods that dynamic partitioning never drops: `[2024-01-01,2024-01-31],[...]`, or NULL.
 pub const RESERVED_PERIODS: &str = "dynamic_partition.reserved_history_periods";
 
-/// Reserve more periods among the properties of a table.
+/// Appends `periods` to a table's [`RESERVED_PERIODS`] property.
 pub fn reserve_periods(properties: &mut BTreeMap<String, String>, periods: &str) {
     let before = properties.get(RESERVED_PERIODS).map(|before| before.trim());
     let before = before.filter(|before| !before.is_empty() && !before.eq_ignore_ascii_case("NULL"));
@@ -107,7 +107,7 @@ pub fn reserve_periods(properties: &mut BTreeMap<String, String>, periods: &str)
 }
 
 impl Table {
-    /// Its colocation group.
+    /// The table's colocation group.
     pub fn group(&self) -> Option<&str> {
         self.properties.get(COLOCATE_WITH).map(String::as_str).filter(|group| !group.is_empty())
     }
@@ -117,7 +117,7 @@ impl Table {
         self.partitions.values().find(|partition| partition.name.eq_ignore_ascii_case(name))
     }
 
-    /// Buckets of a new partition: as the table was made, else as its youngest partition has; `None` when neither tells.
+    /// Bucket count of a new partition: the table's setting, else that of the newest partition, else `None`.
     pub fn new_buckets(&self) -> Option<u32> {
         if self.partitioning.buckets > 0 {
             return Some(self.partitioning.buckets);
@@ -138,12 +138,12 @@ impl Table {
         Some(self.properties.get(NEXT_ID).and_then(|next| next.parse().ok()).unwrap_or(start))
     }
 
-    /// Replicas of a new partition.
+    /// Replica count of a new partition.
     pub fn new_replicas(&self) -> Option<u32> {
         self.properties.get("replication_num")?.trim().parse().ok()
     }
 
-    /// Where rows go.
+    /// The layout that routes rows to partitions and tablets.
     pub fn layout(&self) -> Layout {
         let partitions = self.partitions.values().map(|partition| LayoutPartition {
             id: partition.id.0,

@@ -5,51 +5,51 @@ use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId, TabletId, Transac
 use coffer_table::Predicate;
 use serde::{Deserialize, Serialize};
 
-/// One load. A label loads once: it is free again only when its transaction was aborted or has expired.
+/// A load transaction. Its label can be reused only after the transaction was aborted or has expired.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Id.
+    /// The transaction id.
     pub id: TransactionId,
-    /// Unique in the database among transactions that are not aborted.
+    /// The load's label, unique in the database among transactions that are not aborted.
     pub label: String,
-    /// Database.
+    /// The target database.
     pub db: DbId,
-    /// Table.
+    /// The target table.
     pub table: TableId,
-    /// When begun, milliseconds.
+    /// Start time, in milliseconds.
     pub begun_ms: u64,
-    /// Until when it must commit, milliseconds; the leader aborts it later.
+    /// The commit deadline, in milliseconds. The leader aborts the transaction after it.
     pub deadline_ms: u64,
-    /// Where it stands.
+    /// The current state.
     pub state: TransactionState,
-    /// Place in the order of commits, from [`State::next_id`](crate::state::State::next_id); 0 before the commit.
-    /// Transactions of one table are published in this order.
+    /// Position in commit order, from [`State::next_id`](crate::state::State::next_id); 0 before the commit. A table's
+    /// transactions are published in this order.
     #[serde(default)]
     pub sequence: u64,
-    /// An id taken when it became visible; 0 before that, and under earlier rules.
+    /// An id allocated when the load became visible; 0 before that, and under earlier feature versions.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub visible_sequence: u64,
-    /// When it was precommitted, milliseconds; 0: it was not.
+    /// Precommit time in milliseconds; 0 if there was no precommit.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub precommitted_ms: u64,
-    /// When it was committed, milliseconds; 0: it was not, or by an earlier build.
+    /// Commit time in milliseconds; 0 if uncommitted or committed by an earlier release.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub committed_ms: u64,
-    /// Tablets that got rows: publishing one where the rows are not must fail, not advance. Kept as long as the
-    /// transaction, so that a replica that lost its disk is never made up of empty versions.
+    /// The tablets that received rows. Publishing must fail on a replica that lacks them. The list is kept as long as
+    /// the transaction, so that a replica that lost its disk is never rebuilt from empty versions.
     #[serde(default)]
     pub tablets: Vec<TabletId>,
-    /// Backends that the load went on without, because they failed or were too slow. Whatever they kept of its rows does not
-    /// count: it may be a part of them.
+    /// Backends excluded from the load because they failed or were too slow. Their rows may be incomplete and are
+    /// ignored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed: Vec<BackendId>,
-    /// Which rows of older versions go; [`Predicate::ALL`] for an overwrite.
+    /// The rows to delete from older versions; [`Predicate::ALL`] for an overwrite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delete: Option<Predicate>,
     /// CREATE TABLE AS SELECT: an abort drops the table.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub creates_table: bool,
-    /// The Broker Load job that this is the transaction of.
+    /// The Broker Load job that owns this transaction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker_load: Option<Box<BrokerLoadJob>>,
 }
@@ -71,42 +71,42 @@ fn is_zero(ms: &u64) -> bool {
 pub enum TransactionState {
     /// Rows are being written.
     Prepared,
-    /// The rows are where a commit needs them, and the client is to say commit or abort.
+    /// The rows are ready to commit; the client has yet to commit or abort.
     Precommitted {
         /// The partitions that got rows.
         partitions: Vec<PartitionId>,
         /// Rows loaded.
         rows: u64,
     },
-    /// Decided: a majority of replicas of every tablet has the rows; backends are told to publish.
+    /// A majority of each tablet's replicas has the rows, and backends are asked to publish them.
     Committed {
         /// The version each touched partition gets.
         versions: Vec<(PartitionId, u64)>,
         /// Rows loaded.
         rows: u64,
-        /// When, milliseconds.
+        /// Commit time, in milliseconds.
         at_ms: u64,
     },
     /// A majority of replicas of every tablet has published.
     Visible {
-        /// As committed; lagging backends are still told to publish these.
+        /// The committed versions. Lagging backends are still asked to publish them.
         versions: Vec<(PartitionId, u64)>,
         /// Rows loaded.
         rows: u64,
-        /// When, milliseconds.
+        /// When the load became visible, in milliseconds.
         at_ms: u64,
     },
-    /// Given up; staged rows are discarded.
+    /// The load was aborted; its staged rows are discarded.
     Aborted {
-        /// Why.
+        /// The reason for the abort.
         reason: String,
-        /// When, milliseconds.
+        /// Abort time, in milliseconds.
         at_ms: u64,
     },
 }
 
 impl TransactionState {
-    /// The name operators know.
+    /// The state as SHOW prints it.
     pub fn name(&self) -> &'static str {
         match self {
             TransactionState::Prepared => "PREPARE",
@@ -117,12 +117,12 @@ impl TransactionState {
         }
     }
 
-    /// Whether its rows may still be on their way, or be given up.
+    /// Whether the transaction is neither committed nor aborted.
     pub fn is_open(&self) -> bool {
         matches!(self, TransactionState::Prepared | TransactionState::Precommitted { .. })
     }
 
-    /// Whether nothing more will happen.
+    /// Whether the state is final.
     pub fn is_over(&self) -> bool {
         matches!(self, TransactionState::Visible { .. } | TransactionState::Aborted { .. })
     }

@@ -5,26 +5,26 @@ use coffer_proto::ids::{JobId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// VERIFY or REPAIR.
+/// The record of a VERIFY or REPAIR job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyJob {
-    /// Id.
+    /// The job id.
     pub id: JobId,
-    /// What was asked for.
+    /// The job's parameters.
     pub spec: VerifySpec,
-    /// The repository's name at submit.
+    /// The repository's name when the job was submitted.
     pub repository_name: String,
-    /// State.
+    /// The current state.
     pub state: VerifyState,
-    /// Times.
+    /// Milestone times.
     pub times: JobTimes,
     /// Where a new leader continues. `None` until the packs have been listed.
     pub checkpoint: Option<Checkpoint>,
-    /// Set when it is FINISHED.
+    /// The result, set when the job is FINISHED.
     pub result: Option<VerifyResult>,
-    /// Why it was cancelled.
+    /// Why the job was cancelled.
     pub error: Option<JobError>,
-    /// How much of its timeout it has used.
+    /// Milliseconds of the timeout used so far.
     pub used_ms: u64,
 }
 
@@ -33,13 +33,13 @@ pub struct VerifyJob {
 pub struct VerifySpec {
     /// The repository.
     pub repository: RepositoryId,
-    /// The snapshots.
+    /// The snapshots to check.
     pub target: VerifyTarget,
     /// What is done with the selected packs.
     pub mode: VerifyMode,
     /// Which packs are selected.
     pub share: Share,
-    /// Seconds.
+    /// The job's timeout in seconds.
     pub timeout_s: u64,
 }
 
@@ -47,11 +47,11 @@ pub struct VerifySpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the variants describe their fields")]
 pub enum VerifyTarget {
-    /// All in the repository.
+    /// All snapshots in the repository.
     Repository,
-    /// Those of a label, or the one with this timestamp.
+    /// The snapshots with a label, or only the one with this timestamp.
     Snapshot { label: String, timestamp: Option<String> },
-    /// Those of the schedule with this id.
+    /// The snapshots of the schedule with this id.
     Schedule { id: String, name: String },
 }
 
@@ -74,14 +74,15 @@ pub enum Share {
     All,
     /// A random sample.
     Sample { parts_per_million: u32, salt: u64 },
-    /// One turn of a schedule's rotation. `cycle` is absent in the first turn, which starts at position 0.
+    /// The pack positions that one job of a schedule's continuous verification checks. `cycle` is `None` for the first
+    /// job of a pass, which starts at position 0.
     Turn { first: u64, last: u64, cycle: Option<Cycle> },
 }
 
 /// The start of a pass over all packs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cycle {
-    /// When it began.
+    /// When the pass began.
     pub since_ms: u64,
     /// When the newest snapshot at that time was committed, by the store's clock.
     pub committed_ms: u64,
@@ -94,7 +95,7 @@ pub enum VerifyState {
     Pending,
     /// Backends read packs.
     Running,
-    /// It has a result, which may report damage.
+    /// The job has a result, which may report damage.
     Finished,
     /// Failed or cancelled, see `error`.
     Cancelled,
@@ -105,7 +106,7 @@ pub enum VerifyState {
 pub struct Checkpoint {
     /// Every selected pack before this position has been checked.
     pub position: u64,
-    /// The ids of those that failed.
+    /// The ids of the packs that failed the check.
     pub suspects: BTreeSet<String>,
     /// The size of the checked packs.
     pub checked_bytes: u64,
@@ -122,32 +123,32 @@ pub struct VerifyResult {
     pub snapshots: u64,
     /// Packs selected.
     pub packs: u64,
-    /// Their size.
+    /// Total size of the selected packs.
     pub bytes: u64,
     /// Objects that are damaged at the end of the job.
     pub damaged_objects: u64,
-    /// Describes them, up to a size limit.
+    /// Details of the damaged objects, up to a size limit.
     pub damage: Vec<DamagedObject>,
     /// Packs that REPAIR made intact.
     pub repaired_packs: u64,
     /// Snapshots in the whole repository with known damage.
     pub damaged_snapshots: u64,
-    /// What could not be done.
+    /// Messages about work that could not be done.
     pub warnings: Vec<String>,
 }
 
 /// A damaged or missing object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DamagedObject {
-    /// Its path below the location.
+    /// The object's path relative to the repository location.
     pub object: String,
-    /// What is wrong.
+    /// A description of the damage.
     pub problem: String,
     /// The labels of the affected snapshots.
     pub snapshots: Vec<String>,
     /// The partitions that cannot be restored, as `database.table.partition`.
     pub partitions: Vec<String>,
-    /// Whether names were left out.
+    /// Whether the lists of names were truncated.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
 }
@@ -157,7 +158,7 @@ pub struct DamagedObject {
 pub struct RepositoryHealth {
     /// When the last job finished.
     pub checked_ms: u64,
-    /// When the last one finished that completed a read of every byte in its scope.
+    /// Finish time of the last job that completed a read of every byte in its scope.
     pub verified_ms: Option<u64>,
     /// Snapshots with known damage after the last job.
     pub damaged_snapshots: u64,
@@ -170,7 +171,7 @@ pub struct Rotation {
     pub backups: u64,
     /// The newest job.
     pub job: Option<JobId>,
-    /// Where the next turn starts.
+    /// The pack position at which the next job starts.
     pub position: u64,
     /// The pass in progress.
     pub cycle: Option<Cycle>,
@@ -179,7 +180,7 @@ pub struct Rotation {
 }
 
 impl VerifyJob {
-    /// Whether nothing more will happen.
+    /// Whether the job is finished or cancelled.
     pub fn is_over(&self) -> bool {
         matches!(self.state, VerifyState::Finished | VerifyState::Cancelled)
     }
@@ -195,7 +196,7 @@ impl VerifyJob {
         }
     }
 
-    /// The label that it checks; empty if it checks several.
+    /// The label that the job checks; empty if it checks several.
     pub fn label(&self) -> &str {
         match &self.spec.target {
             VerifyTarget::Snapshot { label, .. } => label,
@@ -203,7 +204,7 @@ impl VerifyJob {
         }
     }
 
-    /// The id of the schedule that started it.
+    /// The id of the schedule that started the job.
     pub fn schedule(&self) -> Option<&String> {
         match &self.spec.target {
             VerifyTarget::Schedule { id, .. } => Some(id),

@@ -1,4 +1,4 @@
-//! Views: a query under a name.
+//! Views: named queries.
 
 use coffer_proto::ids::TableId;
 use coffer_table::Column;
@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 /// A view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// Id, from the same counter as those of tables.
+    /// The view id, from the same counter as table ids.
     pub id: TableId,
     /// Name, case-sensitive.
     pub name: String,
-    /// What the query answered when the view was made: names, types, whether NULL may occur.
+    /// The query's result columns when the view was created: names, types and nullability.
     pub columns: Vec<Column>,
-    /// The query, with the database in front of every table.
+    /// The query, with every table name qualified by its database.
     pub query: String,
-    /// COMMENT.
+    /// The view's COMMENT.
     #[serde(default)]
     pub comment: String,
-    /// Milliseconds since the epoch.
+    /// Creation time, in milliseconds since the epoch.
     pub created_ms: u64,
 }
 
 impl View {
-    /// Whether two views call their columns the same.
+    /// Whether two views have the same column names.
     pub fn has_columns_of(&self, other: &View) -> bool {
         let names = |view: &View| view.columns.iter().map(|column| column.name.clone()).collect::<Vec<_>>();
         names(self) == names(other)

@@ -4,7 +4,7 @@ use crate::account::{AccountName, Digests, Grantee, Privilege, Scope};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// What happens to accounts. Passwords come as digests.
+/// A change to users or roles. Passwords are passed as digests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccountChange {
     CreateUser {
@@ -16,14 +16,14 @@ pub enum AccountChange {
         name: AccountName,
         digests: Digests,
     },
-    /// `root` stays.
+    /// Drops a user. `root` cannot be dropped.
     DropUser {
         name: AccountName,
     },
     CreateRole {
         role: String,
     },
-    /// Whoever has it loses it.
+    /// Drops a role and revokes it from every user.
     DropRole {
         role: String,
     },
@@ -32,7 +32,7 @@ pub enum AccountChange {
         scope: Scope,
         privileges: BTreeSet<Privilege>,
     },
-    /// Refused when none of them is held on exactly that scope.
+    /// Refused if none of the privileges is held on exactly that scope.
     Revoke {
         from: Grantee,
         scope: Scope,

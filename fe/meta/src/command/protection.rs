@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VerifyChange {
     Create(VerifySpec),
-    /// The first one ends PENDING. One that is behind the recorded one is ignored.
+    /// Records progress. The first checkpoint ends PENDING; one behind the recorded checkpoint is ignored.
     Checkpoint {
         job: JobId,
         checkpoint: Checkpoint,
@@ -41,13 +41,13 @@ pub struct GlobalRestore {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredSchedule {
     pub id: String,
-    /// By name, because it may be created by the same command. It overrides the id in `spec`.
+    /// The repository's name, since the same command may create it. Overrides the id in `spec`.
     pub repository: String,
     pub spec: ScheduleSpec,
 }
 
 impl GlobalRestore {
-    /// Whether it adds, replaces or drops accounts that are copies of another cluster's.
+    /// Whether the restore adds, replaces or drops accounts that were copied from another cluster.
     pub(crate) fn has_copies(&self) -> bool {
         let users = self.new_users.values().chain(self.replaced_users.values()).map(|user| &user.copied_from);
         let roles = self.new_roles.values().chain(self.replaced_roles.values()).map(|role| &role.copied_from);

@@ -13,7 +13,7 @@ pub struct Settlement {
     pub forward: Vec<RollForward>,
     /// Tables with an AUTO_INCREMENT column that took loads after the metadata was saved.
     pub loaded: BTreeSet<TableId>,
-    /// Tables that were just given the later columns of their replicas.
+    /// Tables that have just adopted the newer schema of their replicas.
     pub altered: Vec<TableId>,
     /// Precommitted loads whose staged rows are gone.
     pub abort: Vec<TransactionId>,
@@ -32,8 +32,8 @@ pub struct RollForward {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LedgerChange {
-    /// Labels with their sequence numbers.
+    /// Adopts snapshots, given as labels with their sequence numbers.
     Adopt(Vec<(String, u64)>),
-    /// A retention pass found these labels gone, and so many snapshots that the schedule could adopt.
+    /// The result of a retention pass: the labels that are gone, and the number of snapshots the schedule could adopt.
     Listed { gone: Vec<String>, unowned: u64 },
 }

@@ -6,13 +6,13 @@ use coffer_proto::ids::{BackendId, PartitionId, TabletId, TransactionId};
 use coffer_table::Predicate;
 use serde::{Deserialize, Serialize};
 
-/// The error number of a rewrite that another load overtook. Clients know it as "try restarting transaction".
+/// The error number for a rewrite that conflicts with a concurrent load: MySQL's "try restarting transaction".
 pub const WRITE_CONFLICT: u16 = 1213;
 
 /// A step of a load that does more than append rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Write {
-    /// Creates a table and begins its first load. Aborting that load drops the table. Answers the transaction's id.
+    /// Creates a table and begins its first load. Aborting that load drops the table. Returns the transaction id.
     CreateTableAs {
         /// The table.
         table: NewTable,
@@ -23,13 +23,13 @@ pub enum Write {
     },
     /// Commits rows and removes older ones in the same version.
     CommitRewrite(Rewrite),
-    /// Reserves consecutive AUTO_INCREMENT ids. Answers the first.
+    /// Reserves consecutive AUTO_INCREMENT ids and returns the first.
     ReserveIds {
         /// An open load into the table.
         transaction: TransactionId,
-        /// How many.
+        /// Number of ids to reserve.
         count: u64,
-        /// These ids and all later ones are larger than this.
+        /// The reserved ids and all later ones must exceed this value.
         above: i64,
     },
 }
@@ -41,7 +41,7 @@ pub struct Rewrite {
     pub transaction: TransactionId,
     /// The partitions that change, each with the version that was read. The commit is refused if one has a later version.
     pub partitions: Vec<(PartitionId, u64)>,
-    /// The older rows of those partitions that go.
+    /// The existing rows to delete from those partitions.
     pub remove: Option<Predicate>,
     /// [`coffer_table::Past::seen`] of the columns that were read.
     pub seen: (u32, u64),
@@ -49,8 +49,8 @@ pub struct Rewrite {
     pub rows: u64,
     /// Tablets that got rows.
     pub tablets: Vec<TabletId>,
-    /// Backends that the load went on without.
+    /// Backends excluded from the load.
     pub missed: Vec<BackendId>,
-    /// Milliseconds since 1970.
+    /// Commit time, in milliseconds since 1970.
     pub now_ms: u64,
 }

@@ -1,5 +1,5 @@
-//! The common type of values of which one is chosen: CASE, `if`, `coalesce` and their kin, the columns of a UNION, and the
-//! elements of an array. Pure.
+//! Finds the common type of alternative values: CASE, `if`, `coalesce` and similar functions, the columns of a UNION,
+//! and the elements of an array. No I/O.
 
 use super::casts::{Target, cast_to, fraction, kind, resolve};
 use super::compare::{align, project};
@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 use std::mem::take;
 use std::sync::Arc;
 
-/// The functions.
+/// The functions that return one of their arguments.
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     let function = |name| ScalarUDF::from(Choice { name, signature: Signature::variadic_any(Volatility::Immutable) });
     ["coalesce", "greatest", "if", "ifnull", "least", "nullif", "nvl"].into_iter().map(function)
@@ -44,7 +44,7 @@ fn common_type(kinds: impl IntoIterator<Item = DataType>) -> Result<DataType> {
     })
 }
 
-/// The most fractional digits, if all are known.
+/// The largest number of fractional digits, if all are known.
 fn common_fraction(mut fractions: impl Iterator<Item = Option<u8>>) -> Option<u8> {
     fractions.try_fold(0, |most, digits| Some(digits?.max(most)))
 }
@@ -59,7 +59,7 @@ pub(crate) fn unify(values: Vec<&mut Expr>, schema: &DFSchema) -> Result<Option<
     Ok(digits.flatten())
 }
 
-/// Declare the fractional digits of a DATETIME expression, if they are known.
+/// Annotates a DATETIME expression with its fractional digits, if they are known.
 pub(crate) fn with_fraction(expr: Expr, digits: Option<u8>, schema: &DFSchema) -> Expr {
     if digits.is_some() && kind(&expr, schema) == DATETIME {
         resolve(expr, Target::DateTime(digits), schema)
@@ -68,7 +68,7 @@ pub(crate) fn with_fraction(expr: Expr, digits: Option<u8>, schema: &DFSchema) -
     }
 }
 
-/// A CASE whose results have one type.
+/// Converts the results of a CASE to their common type.
 pub(crate) fn case(mut case: Case, schema: &DFSchema) -> Result<Expr> {
     if let Some(operand) = case.expr.as_deref_mut() {
         align([operand].into_iter().chain(case.when_then_expr.iter_mut().map(|(when, _)| when.as_mut())), schema)?;
@@ -78,7 +78,7 @@ pub(crate) fn case(mut case: Case, schema: &DFSchema) -> Result<Expr> {
     Ok(with_fraction(Expr::Case(case), digits, schema))
 }
 
-/// A UNION whose inputs have the same types.
+/// Converts the inputs of a UNION to common column types.
 pub(crate) fn union(union: Union) -> Result<LogicalPlan> {
     let mut targets = Vec::new();
     for at in 0..union.schema.fields().len() {
@@ -97,7 +97,7 @@ pub(crate) fn union(union: Union) -> Result<LogicalPlan> {
     Union::try_new_with_loose_types(inputs.collect::<Result<_>>()?).map(LogicalPlan::Union)
 }
 
-/// A recursive query whose two terms have the types that its references to itself were planned with.
+/// Converts both terms of a recursive query to the types that its self-references were planned with.
 pub(crate) fn recursion(query: RecursiveQuery) -> Result<LogicalPlan> {
     let convert = |term: Arc<LogicalPlan>| {
         let schema = Arc::clone(term.schema());
@@ -111,7 +111,7 @@ pub(crate) fn recursion(query: RecursiveQuery) -> Result<LogicalPlan> {
         .map(LogicalPlan::RecursiveQuery)
 }
 
-/// A column in a type; a DATETIME declares exactly these fractional digits, or none.
+/// Casts a column to `target`. A DATETIME declares exactly `digits` fractional digits, or none.
 fn conform(column: Expr, target: &DataType, digits: Option<u8>, schema: &DFSchema) -> Expr {
     if *target == DATETIME {
         resolve(column, Target::DateTime(digits), schema)
@@ -128,7 +128,7 @@ pub(crate) struct Choice {
 }
 
 impl Choice {
-    /// The call in DataFusion's terms.
+    /// Rewrites the call to DataFusion's own expressions.
     pub(crate) fn resolve(&self, mut args: Vec<Expr>, schema: &DFSchema) -> Result<Expr> {
         self.return_type(&args.iter().map(|arg| kind(arg, schema)).collect::<Vec<_>>())?;
         let function = match (self.name, &mut args[..]) {

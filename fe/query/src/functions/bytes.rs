@@ -13,7 +13,6 @@ use datafusion::arrow::error::ArrowError;
 use datafusion::common::{Result, exec_err};
 use std::sync::Arc;
 
-/// The functions.
 pub(crate) static FUNCTIONS: [Definition; 5] = [
     Definition {
         name: "octet_length",
@@ -40,7 +39,7 @@ pub(crate) static FUNCTIONS: [Definition; 5] = [
     },
 ];
 
-/// As in MySQL, one binary part makes the whole binary.
+/// The result type of a concatenation. As in MySQL, it is binary if any part is.
 fn joined(parts: &[DataType]) -> DataType {
     if parts.contains(&DataType::Binary) { DataType::Binary } else { DataType::Utf8 }
 }

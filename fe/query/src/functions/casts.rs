@@ -21,7 +21,6 @@ use datafusion::logical_expr::{
 };
 use std::sync::Arc;
 
-/// What a value is converted to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Target {
     /// Text, with this many fractional digits for a DATETIME.
@@ -48,7 +47,6 @@ pub(crate) enum Target {
 }
 
 impl Target {
-    /// The name of the function.
     pub(crate) fn name(self) -> String {
         match self {
             Target::Text(_) => "as_text".to_owned(),
@@ -65,7 +63,6 @@ impl Target {
         }
     }
 
-    /// The type of the converted value.
     pub(crate) fn result(self, source: &DataType) -> DataType {
         match self {
             Target::TextOrBytes if source.is_binary() => source.clone(),
@@ -129,12 +126,12 @@ pub(crate) fn resolve(expr: Expr, target: Target, schema: &DFSchema) -> Expr {
     if target.result(&source) == source && !rounds { expr } else { target.function().call(vec![expr]) }
 }
 
-/// `CAST(expr AS target)` with MySQL's meaning.
+/// `CAST(expr AS target)` with MySQL semantics.
 pub(crate) fn cast_to(expr: Expr, target: &DataType, schema: &DFSchema) -> Expr {
     lowered(expr, target, schema, true)
 }
 
-/// Give a cast MySQL's meaning; other expressions stay.
+/// Gives a cast MySQL semantics. Other expressions are unchanged.
 pub(crate) fn rewrite(expr: Expr, schema: &DFSchema) -> Expr {
     match expr {
         Expr::Cast(inner) => lowered(*inner.expr, inner.field.data_type(), schema, true),
@@ -143,7 +140,8 @@ pub(crate) fn rewrite(expr: Expr, schema: &DFSchema) -> Expr {
     }
 }
 
-/// Our conversion where Arrow's would differ, then Arrow's for the rest. An invalid value is an error if `strict`.
+/// Applies Coffer's conversion where MySQL differs from Arrow, then Arrow's cast. An invalid value is an error if
+/// `strict`.
 fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, strict: bool) -> Expr {
     let finish = if strict { cast } else { try_cast };
     // A decimal literal becomes the nearest DOUBLE, which dividing by a power of ten can miss.
@@ -166,12 +164,12 @@ fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, strict: bool) -> Ex
         _ if source.is_string() && target.is_nested() => {
             nested_type(target).map(|kind| Target::Parsed { kind, strict })
         }
-        // Arrow reads no exponent, and no fraction for an integer: TRY_CAST would give NULL for a valid number.
+        // Arrow parses neither exponents nor, for integers, fractions, so TRY_CAST would give NULL for a valid number.
         DataType::Decimal128(precision, scale @ 0..) if source.is_string() && !strict => decimal(*precision, *scale),
         _ if target.is_integer() && source.is_string() && !strict => decimal(DECIMAL128_MAX_PRECISION, EXACT_SCALE),
         DataType::Boolean if !source.is_string() => Some(Target::Condition),
         DataType::Time64(_) if source.is_numeric() => Some(Target::Time),
-        // A cast would pass the fractional digits on to the DATE.
+        // A plain cast would copy the fractional-digits metadata to the DATE.
         DataType::Date32 if matches!(expr, Expr::ScalarFunction(_)) => Some(Target::Date),
         DataType::Date32 if !source.is_temporal() => Some(Target::Date),
         DataType::Timestamp(_, None) if !source.is_temporal() => Some(Target::DateTime(None)),
@@ -184,7 +182,7 @@ fn lowered(expr: Expr, target: &DataType, schema: &DFSchema, strict: bool) -> Ex
     }
 }
 
-/// The array of an expression that only converts it to text.
+/// If `expr` only converts an array to text, returns that array.
 pub(crate) fn array_as_text<'a>(expr: &'a Expr, schema: &DFSchema) -> Option<&'a Expr> {
     let Expr::ScalarFunction(call) = expr else { return None };
     call.func.inner().downcast_ref::<Conversion>()?;
@@ -220,7 +218,7 @@ pub(crate) fn for_optimizer(mut expr: Expr, schema: &DFSchema) -> Expr {
     expr
 }
 
-/// The column of an expression that only converts it to a number or a datetime.
+/// If `expr` only converts a column to a number or a datetime, returns that column.
 fn converted_column(expr: &Expr) -> Option<&Expr> {
     let expr = match expr {
         Expr::TryCast(outer) if matches!(*outer.expr, Expr::Column(_)) => return Some(&outer.expr),
@@ -238,13 +236,13 @@ fn converted_column(expr: &Expr) -> Option<&Expr> {
     }
 }
 
-/// The function that converts its one argument.
+/// The scalar function that converts its argument to `target`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Conversion {
     pub(crate) target: Target,
     name: String,
     signature: Signature,
-    /// Whether it shows in expression names. Like a cast, it does not until the result columns have theirs.
+    /// Whether the conversion appears in expression names. Like a cast, it is hidden until result columns are named.
     named: bool,
 }
 

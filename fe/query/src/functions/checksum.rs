@@ -1,23 +1,23 @@
-//! `checksum(value, ...)`: one number for the content of a column, or of whole rows, whatever the order of the rows.
+//! `checksum(value, ...)`: an order-independent checksum of a column or of whole rows.
 //!
-//! The checksum is the sum, modulo 2^64, of one 64 bit hash per row; of no rows it is 0. With one argument the hash of a
-//! row is that of the value. With several it chains them, so that values that changed places between rows show.
+//! The checksum is the sum, modulo 2^64, of one 64-bit hash per row, and 0 for no rows. With one argument, a row's hash
+//! is the value's hash. With several, the hashes are chained, so that values swapped between rows change the result.
 //!
-//! The hash of a value is XXH64 of its canonical form, seeded by its class, so that it depends on the value and not on how
-//! wide it is kept: 1 as TINYINT and 1 as LARGEINT are the same.
+//! A value's hash is XXH64 of its canonical form, seeded by its class. It does not depend on the storage width: 1 as
+//! TINYINT and 1 as LARGEINT hash the same.
 //!
 //! | class | seed | canonical form |
 //! |---|---|---|
 //! | NULL | 0 | no bytes |
-//! | whole numbers, booleans, decimals | 1 | the unscaled value as 16 bytes little endian, then the digits after the point as one byte; trailing zeros after the point are removed first |
-//! | floating point | 2 | the double as 8 bytes little endian; -0 is 0, all NaN are one |
+//! | integers, booleans, decimals | 1 | unscaled value as 16 bytes little endian, then the scale as one byte, after removing trailing fractional zeros |
+//! | floating point | 2 | the double as 8 bytes little endian; -0 is 0, and all NaNs are equal |
 //! | dates | 3 | days since 1970-01-01 as 4 bytes little endian |
 //! | times | 4 | microseconds since 1970-01-01 as 8 bytes little endian |
 //! | text and bytes | 5 | the bytes |
 //! | arrays, maps, structs | 6 | the text that a client sees |
 //! | anything else | 6 | its printed form |
 //!
-//! Meant for comparing tables before and after a backup. It is not a defence against someone who makes collisions.
+//! It is meant for comparing tables before and after a backup, and does not resist deliberate collisions.
 
 use crate::convert::to_text;
 use datafusion::arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray, PrimitiveArray, UInt64Array};
@@ -41,7 +41,6 @@ const TIME: u64 = 4;
 const TEXT: u64 = 5;
 const OTHER: u64 = 6;
 
-/// The aggregate function.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Checksum {
     signature: Signature,
@@ -116,7 +115,7 @@ impl Accumulator for Sum {
     }
 }
 
-/// One hash per row over some columns of the same length.
+/// One hash per row of equal-length columns.
 fn row_hashes(columns: &[ArrayRef]) -> Result<Vec<u64>> {
     let Some((first, others)) = columns.split_first() else { return Ok(Vec::new()) };
     let mut hashes = Vec::with_capacity(first.len());

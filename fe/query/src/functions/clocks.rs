@@ -1,5 +1,5 @@
-//! What clocks show: `convert_tz(time, from, to)`, `timediff(one, other)` and `time_to_sec(time)` as MySQL has them. A stretch
-//! of time is a TIME, at most 838:59:59 either way. Pure.
+//! MySQL's `convert_tz(time, from, to)`, `timediff(one, other)` and `time_to_sec(time)`. A duration is a TIME, limited
+//! to 838:59:59 in either direction. No I/O.
 
 use super::scalar::{Definition, Parameter};
 use super::times::shaped;
@@ -18,18 +18,17 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Microseconds of a second.
 const SECOND_US: i64 = 1_000_000;
 /// The longest TIME: 838:59:59.
 const LONGEST_US: i64 = ((838 * 60 + 59) * 60 + 59) * SECOND_US;
-/// Seconds of UTC in which zones are told apart, up to 3001-01-18: other times stay as they are.
+/// Range of UTC seconds, up to 3001-01-18, that `convert_tz` converts. Other times are returned unchanged.
 const CONVERTED_S: RangeInclusive<i64> = 1..=32_536_771_199;
-/// The most that zones are behind and ahead of UTC, in minutes.
+/// Valid range of UTC offsets, in minutes.
 const OFFSET_MINUTES: RangeInclusive<i32> = -(13 * 60 + 59)..=14 * 60;
 /// The type of a TIME that may be longer than a day.
 pub(crate) const SPAN: DataType = DataType::Duration(TimeUnit::Microsecond);
 
-/// The functions that make a TIME.
+/// The functions that return a TIME.
 pub(crate) static FUNCTIONS: [Definition; 2] = [
     Definition {
         name: "sec_to_time",
@@ -54,7 +53,6 @@ fn time(args: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(times.collect::<DurationMicrosecondArray>()))
 }
 
-/// The other functions.
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     let signature = || Signature::user_defined(Volatility::Immutable);
     let all = [What::ConvertTz, What::TimeDiff, What::TimeToSec];
@@ -146,16 +144,16 @@ impl ScalarUDFImpl for Clock {
     }
 }
 
-/// What a value says, in microseconds.
+/// A date or time value, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Moment {
-    /// On a day; a DATE is its first moment.
+    /// A date and time. A DATE counts as its midnight.
     Date(i64),
-    /// A TIME, of no day.
+    /// A TIME, without a date.
     Time(i64),
 }
 
-/// Reads dates, times and their texts.
+/// Reads an array of dates, times or their text forms.
 pub(crate) fn moments(array: &ArrayRef) -> Result<Vec<Option<Moment>>> {
     Ok(match array.data_type() {
         DataType::Utf8 => array.as_string::<i32>().iter().map(|text| moment(text?)).collect(),
@@ -171,7 +169,7 @@ pub(crate) fn moments(array: &ArrayRef) -> Result<Vec<Option<Moment>>> {
     })
 }
 
-/// The time of day that each text has, such as `140709`.
+/// Parses each text, such as `140709`, as a time of day.
 pub(crate) fn times_of_day(texts: &StringArray) -> Time64MicrosecondArray {
     let time = |text: Option<&str>| match moment(text?)? {
         Moment::Date(micros) => Some(micros.rem_euclid(DAY_US)),
@@ -185,7 +183,7 @@ fn moment(text: &str) -> Option<Moment> {
     date.or_else(|| span(text).map(Moment::Time)).or_else(|| datetime_of_text(text).map(Moment::Date))
 }
 
-/// `[-][days ]hours:minutes[:seconds[.fraction]]`, or digits without signs between, as microseconds.
+/// Parses `[-][days ]hours:minutes[:seconds[.fraction]]`, or digits without separators, as microseconds.
 pub(crate) fn span(text: &str) -> Option<i64> {
     let text = text.trim();
     let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
@@ -209,7 +207,7 @@ pub(crate) fn span(text: &str) -> Option<i64> {
         .then(|| sign * whole.saturating_mul(SECOND_US).saturating_add(micros).min(LONGEST_US))
 }
 
-/// From the second to the first, which have to be of one kind.
+/// `one - other`, or `None` unless both are dates or both are times.
 fn between(one: Moment, other: Moment) -> Option<i64> {
     let (one, other) = match (one, other) {
         (Moment::Date(one), Moment::Date(other)) | (Moment::Time(one), Moment::Time(other)) => (one, other),
@@ -218,7 +216,7 @@ fn between(one: Moment, other: Moment) -> Option<i64> {
     Some(one.checked_sub(other)?.clamp(-LONGEST_US, LONGEST_US))
 }
 
-/// What a clock in one zone shows when one in the other shows this.
+/// Converts a local time from zone `from` to zone `to`.
 fn converted(micros: i64, from: &str, to: &str) -> Option<i64> {
     let (from, to) = (zone(&offset(from)?).ok()?, zone(&offset(to)?).ok()?);
     match to_utc_seconds(micros, from).filter(|seconds| CONVERTED_S.contains(seconds)) {
@@ -227,7 +225,7 @@ fn converted(micros: i64, from: &str, to: &str) -> Option<i64> {
     }
 }
 
-/// `+5:30` as `+05:30`; names as they are, and nothing for an offset that no zone has.
+/// Normalizes an offset such as `+5:30` to `+05:30`. Zone names are unchanged, and an invalid offset gives `None`.
 fn offset(name: &str) -> Option<String> {
     let name = name.trim();
     if !name.starts_with(['+', '-']) {
@@ -245,7 +243,7 @@ mod tests {
     use super::*;
     use coffer_table::calendar::format_datetime;
 
-    /// The answers are those of a MariaDB server, but for the years after 2038 and the zone +14:00, which are MySQL's.
+    /// Expected values come from a MariaDB server, except for years after 2038 and the zone +14:00, which follow MySQL.
     #[test]
     fn clocks_of_other_zones() {
         for (time, from, to, expected) in [
@@ -271,7 +269,7 @@ mod tests {
         }
     }
 
-    /// Those of a MariaDB server, but for dates.
+    /// Expected values come from a MariaDB server, except for dates.
     #[test]
     fn stretches_between_times() {
         const SECOND: i64 = SECOND_US;

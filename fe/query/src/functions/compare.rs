@@ -17,10 +17,11 @@ use std::collections::HashMap;
 use std::mem::take;
 use std::sync::Arc;
 
-/// Names the column of a subquery in the outer schema, where its own name may be taken.
+/// Placeholder name for a subquery's column in the outer schema, where its real name may clash.
 const SUBQUERY_COLUMN: &str = "column of the subquery";
 
-/// Aligns the comparisons that DataFusion would refuse to plan. The others wait until their types are final.
+/// Converts the operands of comparisons that DataFusion would refuse to plan. Others are converted once types are
+/// final.
 #[derive(Debug)]
 pub(crate) struct Comparisons;
 
@@ -36,7 +37,7 @@ impl ExprPlanner for Comparisons {
     }
 }
 
-/// Convert operands that are compared with each other.
+/// Converts operands that are compared with each other to compatible types.
 pub(crate) fn align<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema: &DFSchema) -> Result<()> {
     let mut operands: Vec<&mut Expr> = operands.into_iter().collect();
     match operands.iter_mut().map(|expr| tuple(expr)).collect::<Option<Vec<_>>>() {
@@ -45,7 +46,7 @@ pub(crate) fn align<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema
     }
 }
 
-/// Convert a value and the one column of the subquery that it is compared with.
+/// Converts a value and the single column of the subquery that it is compared with to compatible types.
 pub(crate) fn align_with_subquery(value: &mut Expr, rows: &mut Subquery, schema: &DFSchema) -> Result<()> {
     let [field] = &rows.subquery.schema().fields()[..] else { return Ok(()) };
     if kind(value, schema) == *field.data_type() {
@@ -121,13 +122,14 @@ fn align_scalars(operands: Vec<&mut Expr>, schema: &DFSchema) -> Result<()> {
     Ok(())
 }
 
-/// A date, or a number that spells one, as `YYYYMMDDhhmmss`, so that 20240305 equals that day's midnight. Other numbers stay.
+/// Converts a date, or a number that spells one, to `YYYYMMDDhhmmss`, so that 20240305 equals that day's midnight.
+/// Other numbers are unchanged.
 fn datetime_digits(value: Expr, kind: &DataType, schema: &DFSchema) -> Result<Expr> {
     let number = |value: Expr| resolve(value, Target::Number(0), schema);
     let digits = |value: Expr, fraction: u8| number(resolve(value, Target::DateTime(Some(fraction)), schema));
     match kind {
         DataType::Date32 => Ok(digits(value, 0)),
-        // Before types are final, what looks like an integer may still get a fraction.
+        // Types are not final yet, so an apparent integer may turn out to have a fraction.
         _ if kind.is_numeric() => {
             let exact = digits(value.clone(), MAX_FRACTION);
             when(exact.clone().is_null(), number(value)).otherwise(exact)
@@ -136,7 +138,7 @@ fn datetime_digits(value: Expr, kind: &DataType, schema: &DFSchema) -> Result<Ex
     }
 }
 
-/// An integer that DOUBLE may not hold exactly: text is compared with it as a decimal.
+/// Whether this is an integer that DOUBLE may not hold exactly. Text is compared with such a value as a decimal.
 fn is_wide_integer(expr: &Expr, kind: &DataType) -> bool {
     match expr {
         Expr::Literal(ScalarValue::Int64(Some(number)), _) => number.unsigned_abs() >= 1 << f64::MANTISSA_DIGITS,
@@ -144,12 +146,12 @@ fn is_wide_integer(expr: &Expr, kind: &DataType) -> bool {
     }
 }
 
-/// An integer literal that a FLOAT column can be compared with as it is.
+/// Whether `expr` is an integer literal that FLOAT represents exactly.
 fn is_exact_as_float(expr: &Expr) -> bool {
     matches!(expr, Expr::Literal(ScalarValue::Int64(Some(number)), _) if number.unsigned_abs() <= 1 << f32::MANTISSA_DIGITS)
 }
 
-/// What a literal means beside a value of another type.
+/// Converts a literal for comparison with a value of type `other`.
 fn literal(value: &ScalarValue, other: &DataType) -> Result<Option<ScalarValue>> {
     let dated = |micros: i64| match other {
         DataType::Date32 if micros % DAY_US == 0 => ScalarValue::Date32(i32::try_from(micros / DAY_US).ok()),
@@ -172,7 +174,7 @@ fn literal(value: &ScalarValue, other: &DataType) -> Result<Option<ScalarValue>>
     })
 }
 
-/// A quoted number, exact if possible.
+/// Parses a quoted number, exactly if possible.
 fn number(text: &str) -> ScalarValue {
     let (whole, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
     let precision = whole.trim_start_matches(['-', '+']).len() + fraction.len();
@@ -185,7 +187,7 @@ fn number(text: &str) -> ScalarValue {
     }
 }
 
-/// A plan with each column converted, under the same names.
+/// Projects a plan through `convert`, keeping the column names.
 pub(crate) fn project(plan: LogicalPlan, convert: impl Fn(usize, Expr) -> Expr) -> Result<LogicalPlan> {
     let columns = plan.schema().columns().into_iter().enumerate();
     let columns = columns.map(|(at, column)| match convert(at, Expr::Column(column.clone())) {

@@ -1,7 +1,7 @@
-//! `date_format(time, format)` and `str_to_date(text, format)` with MySQL's letters. The engine's own functions want other
-//! ones. Pure.
+//! `date_format(time, format)` and `str_to_date(text, format)` with MySQL's format specifiers, which differ from
+//! DataFusion's. No I/O.
 //!
-//! A time outside the years 0000 to 9999 is NULL, and so is a text that is not in the form.
+//! A time outside the years 0000 to 9999 gives NULL, and so does text that does not match the format.
 
 use super::times::shaped;
 use coffer_table::date_format::{format, parse_prefix};
@@ -11,7 +11,6 @@ use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility};
 use std::sync::Arc;
 
-/// The function.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DateFormat {
     signature: Signature,
@@ -57,7 +56,6 @@ impl ScalarUDFImpl for DateFormat {
     }
 }
 
-/// The other way.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct StrToDate {
     signature: Signature,

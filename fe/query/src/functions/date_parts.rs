@@ -21,7 +21,7 @@ const MICROSECOND: usize = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Unit {
-    /// The digits of [`FIELDS`] from the first to the last, as in `DAY_SECOND`.
+    /// The concatenated digits of a range of [`FIELDS`], from first to last index, as in `DAY_SECOND`.
     Fields(usize, usize),
     Quarter,
     Week,
@@ -38,17 +38,16 @@ fn units() -> impl Iterator<Item = (String, Unit)> {
     single.chain(combined).chain(others.map(|(name, unit)| (name.to_owned(), unit)))
 }
 
-/// The functions, one for each unit.
+/// One extraction function per unit.
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     units().map(|(name, unit)| function(name, unit))
 }
 
-/// Whether a function of this name extracts that unit.
+/// Whether `name` is a unit with an extraction function.
 pub(crate) fn is_unit(name: &str) -> bool {
     units().any(|(known, _)| known == name)
 }
 
-/// `microsecond(time)`.
 pub(crate) fn microsecond(time: Expr) -> Expr {
     function(FIELDS[MICROSECOND].to_owned(), Unit::Fields(MICROSECOND, MICROSECOND)).call(vec![time])
 }
@@ -121,7 +120,7 @@ impl ScalarUDFImpl for Part {
         }
     }
 
-    // DataFusion turns a comparison of its own `year` into a range of the column, which prunes partitions.
+    // Use DataFusion's own `year`, whose comparisons it rewrites to a column range that prunes partitions.
     fn simplify(&self, mut args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
         if self.name != "year" {
             return Ok(ExprSimplifyResult::Original(args));

@@ -11,7 +11,6 @@ use std::sync::Arc;
 /// The seed that Doris and StarRocks use.
 const MURMUR_SEED: u32 = 104_729;
 
-/// The functions.
 pub(crate) static FUNCTIONS: [Definition; 4] = [
     Definition { name: "crc32", parameters: &[Bytes], arity: 1..=1, returns: |_| DataType::Int64, kernel: crc32 },
     Definition { name: "sha1", parameters: &[Bytes], arity: 1..=1, returns: |_| DataType::Utf8, kernel: sha1 },

@@ -18,7 +18,7 @@ const OUT_OF_RANGE: u16 = 1690;
 /// Decimals of up to this precision cannot overflow 128 bits in a sum of 10^18 rows.
 const SAFE_PRECISION: u8 = 20;
 
-/// Whether DataFusion's operator is replaced: it wraps results and shift counts, and simplifies `NULL ^ NULL` to 0.
+/// Whether to replace DataFusion's operator, which wraps results and shift counts and simplifies `NULL ^ NULL` to 0.
 pub(crate) fn replaces(op: Operator) -> bool {
     use Operator::{BitwiseAnd, BitwiseOr, BitwiseShiftLeft, BitwiseShiftRight, BitwiseXor, Minus, Multiply, Plus};
     matches!(op, Plus | Minus | Multiply | BitwiseAnd | BitwiseOr | BitwiseXor | BitwiseShiftLeft | BitwiseShiftRight)
@@ -107,7 +107,7 @@ fn overflow(kind: &str, place: &str, wider: &str) -> ArrowError {
     to_engine(Error::invalid(text).numbered(OUT_OF_RANGE)).into()
 }
 
-/// The type in which values add up without overflow, unless that is their own.
+/// A wider type in which values can be summed without overflow, or `None` if their own type suffices.
 pub(crate) fn accumulator_type(kind: &DataType) -> Option<DataType> {
     match *kind {
         DataType::Int64 => Some(DataType::Decimal128(SAFE_PRECISION, 0)),
@@ -136,7 +136,7 @@ impl ScalarUDFImpl for Resize {
         "resize"
     }
 
-    // The aggregate keeps its name.
+    // Hide this call in expression names, so that the aggregate keeps its name.
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
         Ok(args.iter().map(|arg| arg.schema_name().to_string()).collect())
     }

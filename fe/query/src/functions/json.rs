@@ -1,6 +1,6 @@
-//! `json_extract(text, path)` and `json_unquote(text)`, which `->` and `->>` become. Pure.
+//! `json_extract(text, path)` and `json_unquote(text)`, which implement `->` and `->>`. No I/O.
 //!
-//! JSON lies in columns of text here. What is no JSON, or has nothing at the path, is NULL: one bad row spoils no query.
+//! JSON is stored as text. Invalid JSON or a missing path gives NULL, so one bad row does not fail a query.
 
 use super::times::shaped;
 use crate::errors::to_engine;
@@ -12,10 +12,9 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use serde_json::Value;
 use std::sync::Arc;
 
-/// What MySQL says of a path that is none.
+/// MySQL error number for an invalid JSON path.
 const INVALID_PATH: u16 = 3143;
 
-/// The functions.
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     let signature = Signature::user_defined(Volatility::Immutable);
     [What::Extract, What::Unquote].map(|what| ScalarUDF::from(Json { what, signature: signature.clone() })).into_iter()
@@ -82,14 +81,13 @@ impl ScalarUDFImpl for Json {
     }
 }
 
-/// One step down.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Member(String),
     Element(usize),
 }
 
-/// `$.name."other name"[0]`.
+/// Parses a path such as `$.name."other name"[0]`.
 fn steps(path: &str) -> coffer_stdx::Result<Vec<Step>> {
     let wrong = || {
         let text =
@@ -125,7 +123,7 @@ fn extracted(text: &str, steps: &[Step]) -> Option<String> {
         value = match (step, value) {
             (Step::Member(name), Value::Object(members)) => members.get(name)?,
             (Step::Element(at), Value::Array(elements)) => elements.get(*at)?,
-            // What is no list counts as one of it alone.
+            // A value that is not an array counts as an array of one element.
             (Step::Element(0), other) => other,
             _ => return None,
         };
@@ -135,7 +133,7 @@ fn extracted(text: &str, steps: &[Step]) -> Option<String> {
     Some(out)
 }
 
-/// As MySQL writes JSON: blanks behind signs, shorter names first.
+/// Writes JSON as MySQL does: a space after each separator, and shorter keys first.
 fn write(value: &Value, out: &mut String) {
     match value {
         Value::Array(elements) => {
@@ -162,7 +160,7 @@ fn write(value: &Value, out: &mut String) {
     }
 }
 
-/// What a JSON text says; anything else is itself.
+/// Unquotes a JSON string. Any other text is returned unchanged.
 fn unquoted(text: &str) -> String {
     let quoted = text.starts_with('"').then(|| serde_json::from_str::<String>(text).ok());
     quoted.flatten().unwrap_or_else(|| text.to_owned())

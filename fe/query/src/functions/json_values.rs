@@ -16,7 +16,6 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The functions.
 pub(crate) static FUNCTIONS: [Definition; 8] = [
     Definition { name: "json_valid", parameters: &[Text], arity: 1..=1, returns: |_| DataType::Boolean, kernel: valid },
     Definition { name: "json_length", parameters: &[Text], arity: 1..=1, returns: |_| DataType::Int32, kernel: length },

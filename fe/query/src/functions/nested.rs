@@ -31,7 +31,7 @@ pub(crate) static FUNCTIONS: [Definition; 2] = [
     },
 ];
 
-/// The texts of an array's elements other than NULL, with a separator between them.
+/// Joins the text of an array's non-NULL elements with a separator.
 pub(crate) fn join_elements(array: Expr, separator: Expr) -> Expr {
     FUNCTIONS[1].function().call(vec![array, separator])
 }
@@ -58,7 +58,6 @@ fn size(args: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(Int64Array::new(offsets.lengths().map(|length| length as i64).collect(), values.nulls().cloned())))
 }
 
-/// `element_at(container, key)`.
 pub(crate) fn element_at() -> ScalarUDF {
     ScalarUDF::from(ElementAt { signature: Signature::user_defined(Volatility::Immutable) })
 }
@@ -74,7 +73,7 @@ impl ExprPlanner for FieldAccess {
         qualifier: Option<&TableReference>,
         names: &[String],
     ) -> Result<PlannerResult<Vec<Expr>>> {
-        // On a text column it is more likely a mistyped table alias than a JSON member.
+        // On a text column, `a.b` is more likely a mistyped table alias than a JSON member.
         if !field.data_type().is_nested() {
             return Ok(PlannerResult::Original(Vec::new()));
         }

@@ -1,4 +1,4 @@
-//! Numbers as texts, as MySQL writes them: `format(number, digits)` and `conv(number, from, to)`. Pure.
+//! MySQL's number formatting functions `format(number, digits)` and `conv(number, from, to)`. No I/O.
 
 use super::times::shaped;
 use crate::convert::{leading_number, to_text};
@@ -8,12 +8,11 @@ use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use std::sync::Arc;
 
-/// Digits behind the point that `format` shows at most.
+/// Maximum decimal places of `format`.
 const MOST_PLACES: i64 = 30;
 /// Digits between two commas.
 const GROUP: usize = 3;
 
-/// The functions.
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     let signature = || Signature::user_defined(Volatility::Immutable);
     [What::Format, What::Conv].into_iter().map(move |what| ScalarUDF::from(Written { what, signature: signature() }))
@@ -92,7 +91,7 @@ fn formatted(numbers: &ArrayRef, places: &ArrayRef) -> Result<StringArray> {
     })
 }
 
-/// A DOUBLE, whose halves go to the even neighbour.
+/// Formats a DOUBLE, rounding half to even.
 fn real(number: f64, places: usize) -> Option<String> {
     let factor = 10_f64.powi(places as i32);
     let scaled = (number * factor).round_ties_even();
@@ -100,12 +99,12 @@ fn real(number: f64, places: usize) -> Option<String> {
     number.is_finite().then(|| exact(&rounded.to_string(), places))
 }
 
-/// A number written out; halves go away from zero.
+/// Formats a decimal string, rounding half away from zero.
 fn exact(text: &str, places: usize) -> String {
     let (negative, text) = text.strip_prefix('-').map_or((false, text), |text| (true, text));
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let kept = fraction.bytes().chain(std::iter::repeat(b'0')).take(places);
-    // One more in front, for a carry.
+    // Add a leading digit for a carry.
     let mut digits: Vec<u8> = std::iter::once(b'0').chain(whole.bytes()).chain(kept).collect();
     if fraction.as_bytes().get(places).is_some_and(|next| *next >= b'5') {
         for digit in digits.iter_mut().rev() {
@@ -133,7 +132,7 @@ fn exact(text: &str, places: usize) -> String {
     out
 }
 
-/// The number that a text begins with, in another base. Numbers have 64 bits; with a negative base they have a sign.
+/// Converts the leading number of `text` to another base. Numbers have 64 bits, and are signed if the base is negative.
 fn converted(text: &str, from: i64, to: i64) -> Option<String> {
     let base = |base: i64| u32::try_from(base.unsigned_abs()).ok().filter(|base| (2..=36).contains(base));
     let (from_base, to_base) = (base(from)?, base(to)?);
@@ -185,7 +184,7 @@ fn in_base(mut value: u64, base: u32) -> String {
 mod tests {
     use super::*;
 
-    /// The answers are those of a MariaDB server, but for the 30 places, which are MySQL's.
+    /// Expected values come from a MariaDB server, except for the limit of 30 places, which follows MySQL.
     #[test]
     fn numbers_have_commas_and_are_rounded() {
         for (text, places, expected) in [
@@ -220,7 +219,7 @@ mod tests {
         assert_eq!(real(f64::NAN, 1), None);
     }
 
-    /// Those of a MariaDB server.
+    /// Expected values come from a MariaDB server.
     #[test]
     fn numbers_change_their_base() {
         for (text, from, to, expected) in [

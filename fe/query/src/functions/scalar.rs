@@ -1,5 +1,5 @@
-//! Scalar functions defined by a table row: a name, parameter types and a kernel. Arguments are converted to the parameter
-//! types by MySQL's rules before the kernel sees them. Pure.
+//! Scalar functions defined declaratively by a name, parameter types and a kernel. Arguments are converted to the
+//! parameter types by MySQL's rules before the kernel runs. No I/O.
 
 use super::times::shaped;
 use datafusion::arrow::array::ArrayRef;
@@ -12,17 +12,17 @@ use std::ops::RangeInclusive;
 /// The type in which a kernel receives an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Parameter {
-    /// Utf8.
+    /// Passed as Utf8.
     Text,
     /// Binary: the bytes of a binary value, or of any other value's text.
     Bytes,
-    /// Binary for a binary value, else Utf8.
+    /// Passed as Binary for a binary value, otherwise as Utf8.
     TextOrBytes,
-    /// Int64.
+    /// Passed as Int64.
     Integer,
-    /// Float64.
+    /// Passed as Float64.
     Double,
-    /// Unconverted.
+    /// Passed unconverted.
     Any,
 }
 
@@ -39,21 +39,18 @@ impl Parameter {
     }
 }
 
-/// One function.
 #[derive(Debug)]
 pub(crate) struct Definition {
     pub(crate) name: &'static str,
-    /// The last one repeats for further arguments.
+    /// Parameter types. The last one repeats for further arguments.
     pub(crate) parameters: &'static [Parameter],
-    /// How many arguments it takes.
     pub(crate) arity: RangeInclusive<usize>,
     pub(crate) returns: fn(&[DataType]) -> DataType,
-    /// Receives arrays of equal length.
+    /// The implementation. It receives arrays of equal length.
     pub(crate) kernel: fn(&[ArrayRef]) -> Result<ArrayRef>,
 }
 
 impl Definition {
-    /// The parameter at a position.
     pub(crate) fn parameter(&self, position: usize) -> Parameter {
         self.parameters.get(position).or(self.parameters.last()).copied().unwrap_or(Parameter::Any)
     }

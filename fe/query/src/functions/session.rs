@@ -1,5 +1,5 @@
-//! What MySQL has and the engine has not: functions about the session, session variables, and
-//! division as MySQL means it (whole numbers divide to a fraction, division by zero is NULL).
+//! MySQL features that DataFusion lacks: session functions, session variables and MySQL division (dividing integers
+//! gives a fraction, and division by zero gives NULL).
 
 use super::date_format::{DateFormat, StrToDate};
 use super::{branches, casts, clocks, date_parts, definitions, json, nested, numbers, strings, times};
@@ -22,10 +22,9 @@ use datafusion::variable::VarProvider;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Microseconds of a second.
 const SECOND_US: i64 = 1_000_000;
 
-/// The functions of one session for a statement that begins at `now`, microseconds of UTC.
+/// The session's functions, for a statement that starts at `now` (UTC microseconds).
 pub(crate) fn of_session(caller: &Caller, now: i64) -> Vec<ScalarUDF> {
     let database = ScalarValue::Utf8(caller.database.clone());
     let user = ScalarValue::from(caller.who.name());
@@ -38,7 +37,7 @@ pub(crate) fn of_session(caller: &Caller, now: i64) -> Vec<ScalarUDF> {
         constant(&["current_user"], &account),
         constant(&["version"], &ScalarValue::from(caller.version)),
         constant(&["connection_id"], &ScalarValue::from(u64::from(caller.connection))),
-        // Nothing counts by itself here.
+        // Sessions do not track generated ids, so this is always 0.
         constant(&["last_insert_id"], &ScalarValue::from(0_u64)),
         ScalarUDF::from(DateFormat::new()),
     ];
@@ -55,7 +54,8 @@ pub(crate) fn of_session(caller: &Caller, now: i64) -> Vec<ScalarUDF> {
     functions
 }
 
-/// What a clock in the zone shows while the statement runs. Whole seconds, unless digits of a second were asked for.
+/// The current-time functions in zone `name`, constant for the statement. They return whole seconds unless a precision
+/// is given.
 fn clock(now: i64, name: &str) -> Vec<ScalarUDF> {
     let local = zone(name).ok().and_then(|zone| to_local(now, zone)).unwrap_or(now);
     let second = |micros: i64| micros.div_euclid(SECOND_US) * SECOND_US;
@@ -74,7 +74,7 @@ fn clock(now: i64, name: &str) -> Vec<ScalarUDF> {
     (0..=MAX_FRACTION).map(exact).chain(whole).collect()
 }
 
-/// A function without arguments whose value the session fixes.
+/// A function without arguments whose value is constant for the session's statement.
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Constant {
     name: String,
@@ -140,7 +140,7 @@ impl ExprPlanner for Division {
     }
 }
 
-/// A literal other than zero.
+/// Whether `expr` is a non-zero, non-NULL literal.
 fn is_plain_number(expr: &Expr) -> bool {
     match expr {
         Expr::Literal(value, _) => {
@@ -155,11 +155,11 @@ fn null_for_zero(expr: Expr) -> Result<Expr> {
     when(expr.clone().eq(lit(0_i64)), lit(ScalarValue::Null)).otherwise(expr)
 }
 
-/// `@@name` and `@name`.
+/// Resolves `@@name` and `@name`.
 #[derive(Debug)]
 pub(crate) struct Variables {
     pub(crate) values: Arc<BTreeMap<String, String>>,
-    /// `@name`: an unknown one is NULL.
+    /// Whether these are user variables (`@name`), for which an unknown name gives NULL.
     pub(crate) of_user: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Functions of texts as MySQL has them: `substr` counts from the end when the start is
-//! negative, `hex`, and the replacement of `regexp_replace`. Pure.
+//! MySQL string functions: `substr`, where a negative start counts from the end, `hex`, and the replacement syntax of
+//! `regexp_replace`. No I/O.
 
 use super::times::shaped;
 use crate::convert::to_text;
@@ -9,7 +9,6 @@ use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use std::sync::Arc;
 
-/// The functions.
 pub(crate) fn functions() -> impl Iterator<Item = ScalarUDF> {
     [What::Substr, What::Hex, What::Replacement].into_iter().map(function)
 }
@@ -107,7 +106,7 @@ impl ScalarUDFImpl for Text {
     }
 }
 
-/// Letters from `start` on, which counts from 1, or from the end when it is negative; 0 is nowhere.
+/// The substring at `start`, which counts from 1, or from the end if negative. A start of 0 gives an empty string.
 fn part(text: &str, start: i64, length: i64) -> String {
     let letters = i64::try_from(text.chars().count()).unwrap_or(i64::MAX);
     let skip = if start > 0 { start - 1 } else { letters.saturating_add(start) };
@@ -118,7 +117,8 @@ fn part(text: &str, start: i64, length: i64) -> String {
     text.chars().skip(skip).take(length).collect()
 }
 
-/// A replacement in the syntax of DataFusion's `regexp_replace`. In ours `\0` to `\9` are groups and `$` is plain text.
+/// Translates a replacement string to the syntax of DataFusion's `regexp_replace`. In Coffer, `\0` to `\9` are groups
+/// and `$` is literal.
 fn replacement(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut letters = text.chars();
@@ -127,7 +127,7 @@ fn replacement(text: &str) -> String {
         match if escaped { letters.next() } else { Some(letter) } {
             Some(group @ '0'..='9') if escaped => out.extend(['$', '{', group, '}']),
             Some('$') => out.push_str("$$"),
-            // No group has this name: it expands to nothing, and keeps the backslash apart from a digit after it.
+            // `${-}` names no group, so it expands to nothing and separates the backslash from a following digit.
             Some('\\') => out.push_str("\\${-}"),
             other => out.extend(other),
         }

@@ -1,6 +1,6 @@
-//! Functions of dates and times as MySQL has them, in microseconds from year 0 to 9999: `date`, `datediff`, `date_trunc`,
-//! `date_add` (with `date_sub` and `+ INTERVAL`, which [`crate::rewrite::dialect`] turns into it), `timestampdiff`,
-//! `unix_timestamp`, `from_unixtime`. What lies beyond the calendar is NULL. Pure.
+//! MySQL date and time functions, in microseconds for the years 0 to 9999: `date`, `datediff`, `date_trunc`, `date_add`
+//! (into which [`crate::rewrite::dialect`] turns `date_sub` and `+ INTERVAL`), `timestampdiff`, `unix_timestamp` and
+//! `from_unixtime`. Results outside that range are NULL. No I/O.
 
 use crate::convert::DATETIME;
 use crate::errors::to_engine;
@@ -13,12 +13,11 @@ use datafusion::common::{Result, ScalarValue, exec_err, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use std::sync::Arc;
 
-/// Microseconds of a second.
 const SECOND_US: i64 = 1_000_000;
-/// From a Monday to the first day that is counted.
+/// Offset from the preceding Monday to the epoch, 1970-01-01.
 const MONDAY_US: i64 = 3 * DAY_US;
 
-/// The functions, for a session in a time zone.
+/// The date and time functions for a session in `zone`.
 pub(crate) fn functions(zone: &str) -> impl Iterator<Item = ScalarUDF> {
     let all = [
         What::Date,
@@ -42,11 +41,11 @@ enum What {
     Date,
     DateDiff,
     DateTrunc,
-    /// `(time, number, unit)`, the unit a day or longer: a date stays one.
+    /// `(time, number, unit)` with a unit of a day or longer. A DATE stays a DATE.
     DateAdd,
-    /// With any unit: always a time.
+    /// Like `DateAdd` with any unit. Always returns a DATETIME.
     TimeAdd,
-    /// `(unit, from, to)`: whole units between.
+    /// `(unit, from, to)`: the number of whole units between two times.
     TimestampDiff,
     UnixTimestamp,
     FromUnixTime,
@@ -98,7 +97,7 @@ impl ScalarUDFImpl for Time {
         match (self.what, types) {
             (What::Date | What::UnixTimestamp, [one]) => Ok(vec![time(one)?]),
             (What::DateDiff, [one, two]) => Ok(vec![time(one)?, time(two)?]),
-            // The unit stands first; others write it last.
+            // Accept the unit as either argument, because SQL dialects differ.
             (What::DateTrunc, [one, unit]) if one.is_temporal() && is_text(unit) => Ok(vec![DATETIME, DataType::Utf8]),
             (What::DateTrunc, [unit, one]) if is_text(unit) => Ok(vec![DataType::Utf8, time(one)?]),
             (What::DateAdd, [DataType::Date32, _, _]) => Ok(vec![DataType::Date32, DataType::Int64, DataType::Utf8]),
@@ -151,7 +150,7 @@ impl ScalarUDFImpl for Time {
     }
 }
 
-/// An answer in the shape of the arguments: of constants a constant.
+/// Returns `array` as a scalar if all arguments are scalars, otherwise as an array.
 pub(crate) fn shaped(args: &[ColumnarValue], array: ArrayRef) -> Result<ColumnarValue> {
     if args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_))) {
         return ScalarValue::try_from_array(&array, 0).map(ColumnarValue::Scalar);
@@ -189,7 +188,7 @@ fn added(times: &ArrayRef, numbers: &ArrayRef, units: &ArrayRef) -> Result<Array
     Ok(Arc::new(sums))
 }
 
-/// The day of a time within the calendar.
+/// The day number of a time, or `None` outside the supported years.
 fn days(micros: i64) -> Option<i32> {
     i32::try_from(micros.div_euclid(DAY_US)).ok().filter(|day| (FIRST_DAY..=LAST_DAY).contains(day))
 }
@@ -198,7 +197,6 @@ fn valid(micros: i64) -> Option<i64> {
     days(micros).map(|_| micros)
 }
 
-/// A stretch of time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unit {
     Micros(i64),
@@ -223,7 +221,7 @@ impl Unit {
         })
     }
 
-    /// The beginning of the unit in which a time lies; weeks begin on Monday.
+    /// Truncates a time to the start of its unit. Weeks start on Monday.
     fn truncate(self, micros: i64) -> Option<i64> {
         let start = match self {
             Unit::Micros(width) => {
@@ -239,13 +237,13 @@ impl Unit {
         valid(start)
     }
 
-    /// How many whole units lie between two times; below 0 when the second is the earlier one.
+    /// The number of whole units between two times; negative if `to` is earlier.
     fn between(self, from: i64, to: i64) -> Option<i64> {
         let months = match self {
             Unit::Micros(width) => return Some(to.checked_sub(from)? / width),
             Unit::Months(months) => months,
         };
-        // Year and month, and how far into the month.
+        // Split a time into its month number and its offset within that month.
         let place = |micros: i64| {
             let (year, month, day) = date_of(days(micros)?);
             Some((i64::from(year) * 12 + i64::from(month), i64::from(day) * DAY_US + micros.rem_euclid(DAY_US)))
@@ -256,13 +254,13 @@ impl Unit {
         Some((if short { whole - whole.signum() } else { whole }) / i64::from(months))
     }
 
-    /// Some units later; a day that the month has not becomes its last.
+    /// Adds `number` units. A day beyond the end of the month is clamped to the last day.
     fn add(self, micros: i64, number: f64) -> Option<i64> {
         let day = days(micros)?;
         let sum = match self {
             Unit::Micros(width) => {
                 let whole = if width == SECOND_US { number } else { number.round() };
-                // Beyond the calendar either way; what fits is exact.
+                // The cast saturates only far outside the supported years; values in range are exact.
                 micros.checked_add((whole * width as f64).round() as i64)?
             }
             Unit::Months(months) => {

@@ -1,4 +1,5 @@
-//! Aggregates of Doris that are one of DataFusion's with an order, a filter or DISTINCT. [`super::dialect`] renames them. Pure.
+//! Rewrites Doris aggregates that equal a DataFusion aggregate with an order, a filter or DISTINCT. [`super::dialect`]
+//! renames them. No I/O.
 
 use super::shapes::call;
 use crate::functions::casts::Target;
@@ -7,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{
     FunctionArguments, OrderByExpr, OrderByOptions,
 };
 
-/// Rewrite the arguments and clauses of a call, whose lower-case name is given.
+/// Rewrites the arguments and clauses of a call to the function `name` (lower case).
 pub(crate) fn reshape(name: &str, function: &mut Function) {
     let FunctionArguments::List(list) = &mut function.args else { return };
     let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(last))) = list.args.last() else { return };

@@ -1,5 +1,5 @@
-//! What MySQL writes otherwise than the engine: functions under another name, the types of casts, and the table DUAL.
-//! Rewritten before planning, with the shapes in [`super::shapes`].
+//! Rewrites MySQL syntax that DataFusion spells differently: function names, cast types and the table DUAL. Runs before
+//! planning, together with [`super::shapes`].
 
 use super::macros::{expand, together};
 use super::shapes::{arguments, call, datetime, number, rename, reshape, taken};
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// A number too large for a DOUBLE.
+/// MySQL error number for a literal too large for a DOUBLE.
 const ILLEGAL_DOUBLE: u16 = 1367;
 /// Functions that DataFusion has under another name. [`super::aggregates`] also changes the arguments of some.
 const RENAMED: &[(&str, &str)] = &[
@@ -70,12 +70,12 @@ const RENAMED: &[(&str, &str)] = &[
     ("variance_samp", "var_samp"),
 ];
 
-/// What the engine calls a function of MySQL.
+/// DataFusion's name for a MySQL function.
 pub(crate) fn engine_name(name: &str) -> &str {
     RENAMED.iter().find(|(mysql, _)| *mysql == name).map_or(name, |(_, engine)| engine)
 }
 
-/// Takes `FROM DUAL` away: a SELECT without a table has one row as well.
+/// Removes `FROM DUAL`, because a SELECT without a table also returns one row.
 pub(crate) struct Dual;
 
 impl VisitorMut for Dual {
@@ -96,19 +96,17 @@ impl VisitorMut for Dual {
 /// A table of which a statement reads only some partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Part {
-    /// The table.
     pub(crate) table: String,
-    /// Its partitions, as written.
+    /// The partition names, as written.
     pub(crate) partitions: Vec<String>,
-    /// Their versions.
     pub(crate) versions: Versions,
 }
 
-/// Makes `FROM t PARTITION (p)` a table of its own, under a name that no table has: the engine would read the whole table
-/// without a word. Ends at a form that would be read as an alias.
+/// Replaces `FROM t PARTITION (p)` with a synthetic table name, because DataFusion would silently read the whole table.
+/// Rejects malformed clauses that would parse as an alias.
 #[derive(Debug, Default)]
 pub(crate) struct Partitions {
-    /// What stands behind the new names.
+    /// The table and partitions behind each synthetic name.
     pub(crate) parts: BTreeMap<String, Part>,
 }
 
@@ -119,7 +117,7 @@ impl VisitorMut for Partitions {
         let TableFactor::Table { name, partitions, alias, with_hints, .. } = factor else {
             return ControlFlow::Continue(());
         };
-        // `t PARTITIONS (p)` and `t PARTITION p` read as an alias.
+        // `t PARTITIONS (p)` and `t PARTITION p` would parse as an alias.
         let named = alias.as_ref().is_some_and(|alias| {
             let name = &alias.name;
             let word = ["partition", "partitions"].iter().any(|word| name.value.eq_ignore_ascii_case(word));
@@ -138,7 +136,7 @@ impl VisitorMut for Partitions {
         let partitions: Vec<String> = std::mem::take(partitions).into_iter().map(|name| name.value).collect();
         if let Some(ObjectNamePart::Identifier(table)) = name.0.last_mut().filter(|_| !partitions.is_empty()) {
             let part = Part { table: table.value.clone(), partitions, versions };
-            // References go on to say the table's name.
+            // Alias the synthetic table, so that references to the original name still resolve.
             alias.get_or_insert_with(|| TableAlias {
                 explicit: true,
                 name: table.clone(),
@@ -156,8 +154,8 @@ impl VisitorMut for Partitions {
     }
 }
 
-/// Ends at what the engine would take for something else, or describe in its own words: a bit literal such as `b'101'`, a
-/// number too large for a DOUBLE, a BITMAP or HLL function, and `INTERSECT ALL`, for which it does not count how often a row is there.
+/// Rejects constructs that DataFusion would misread or report confusingly: a bit literal such as `b'101'`, a number too
+/// large for a DOUBLE, a BITMAP or HLL function, and `INTERSECT ALL`, whose duplicates it does not count.
 pub(crate) struct BadLiterals;
 
 impl VisitorMut for BadLiterals {
@@ -231,7 +229,7 @@ impl VisitorMut for Functions {
                 }
                 *expr = cast(CastKind::Cast, Expr::Value(value.clone()), data_type.clone());
             }
-            // Every text is UTF-8.
+            // All text is UTF-8, so a character set conversion does nothing.
             Expr::Convert { expr: inner, data_type: None, charset: Some(_), .. } => *expr = inner.as_ref().clone(),
             _ => reshape(expr),
         }
@@ -250,7 +248,7 @@ impl VisitorMut for Functions {
                     *arguments = vec![FunctionArg::Unnamed(FunctionArgExpr::Expr(one))];
                 }
             }
-            // The unit is a word there, and a text here.
+            // MySQL writes the unit as a keyword, but the function takes a string.
             "timestampdiff" => {
                 if let Some(Some(unit @ Expr::Identifier(_))) = given.next() {
                     *unit = Expr::Value(Value::SingleQuotedString(unit.to_string()).into());
@@ -282,7 +280,7 @@ impl VisitorMut for Functions {
     }
 }
 
-/// A cast to one of MySQL's types.
+/// Translates a cast to a MySQL type.
 fn cast(kind: CastKind, value: Expr, data_type: DataType) -> Expr {
     let data_type = match data_type {
         DataType::Signed | DataType::SignedInteger => DataType::BigInt(None),
@@ -311,7 +309,7 @@ fn cast(kind: CastKind, value: Expr, data_type: DataType) -> Expr {
     Expr::Cast { kind, expr: Box::new(value), data_type, array: false, format: None }
 }
 
-/// The type that a name of Doris or StarRocks stands for.
+/// The standard SQL type for a Doris or StarRocks type name.
 fn standard_type(name: &str, arguments: &[String]) -> Option<DataType> {
     let numbers = arguments.iter().map(|number| number.parse().ok()).collect::<Option<Vec<u64>>>()?;
     let decimal =

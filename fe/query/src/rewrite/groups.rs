@@ -1,6 +1,8 @@
-//! GROUP BY as MySQL writes it: `WITH ROLLUP`, and columns of the result by their number within ROLLUP, CUBE and GROUPING
-//! SETS, where the engine would take the number for a value, which is part of [`super::dialect`]'s rewriting; and columns
-//! without a group, which sessions may select that leave ONLY_FULL_GROUP_BY out of `sql_mode` ([`Loose`]). Pure.
+//! MySQL's forms of GROUP BY. No I/O.
+//!
+//! As part of [`super::dialect`], rewrites `WITH ROLLUP` and column ordinals inside ROLLUP, CUBE and GROUPING SETS,
+//! which DataFusion would treat as constants. [`Loose`] allows ungrouped columns if `sql_mode` omits
+//! ONLY_FULL_GROUP_BY.
 
 use super::macros::filled;
 use datafusion::sql::sqlparser::ast::{
@@ -9,12 +11,12 @@ use datafusion::sql::sqlparser::ast::{
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// Whether a session with these variables selects only what is grouped.
+/// Whether the session has ONLY_FULL_GROUP_BY enabled.
 pub(crate) fn are_full(variables: &BTreeMap<String, String>) -> bool {
     variables.get("sql_mode").is_none_or(|mode| mode.to_ascii_uppercase().contains("ONLY_FULL_GROUP_BY"))
 }
 
-/// Takes the first value of each group for a column that is selected and not grouped.
+/// Wraps each selected but ungrouped column, so that it gives the first value of its group.
 pub(crate) struct Loose;
 
 impl VisitorMut for Loose {
@@ -22,7 +24,7 @@ impl VisitorMut for Loose {
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
         let GroupByExpr::Expressions(groups, _) = &select.group_by else { return ControlFlow::Continue(()) };
-        // Groups by number, alias or expression may be any of those columns.
+        // Skip grouping by ordinal or expression, which could refer to any selected column.
         let Some(grouped) = groups.iter().map(column).collect::<Option<Vec<&Ident>>>().filter(|all| !all.is_empty())
         else {
             return ControlFlow::Continue(());
@@ -46,7 +48,6 @@ impl VisitorMut for Loose {
     }
 }
 
-/// The name of a column, where an expression is nothing else.
 fn column(expr: &Expr) -> Option<&Ident> {
     match expr {
         Expr::Identifier(name) => Some(name),
@@ -55,7 +56,6 @@ fn column(expr: &Expr) -> Option<&Ident> {
     }
 }
 
-/// Rewrite the groups of a SELECT.
 pub(crate) fn reshape(select: &mut Select) {
     let GroupByExpr::Expressions(groups, modifiers) = &mut select.group_by else { return };
     let each = |groups: &mut Vec<Expr>| groups.drain(..).map(|group| vec![group]).collect();

@@ -1,5 +1,5 @@
-//! HAVING without groups: in MySQL a condition on what is selected, which may use its names. The engine knows HAVING of groups
-//! only, so the condition goes to WHERE, with what stands behind the names. Pure.
+//! HAVING without GROUP BY, which in MySQL filters the selected rows and may use their aliases. DataFusion supports
+//! HAVING only for groups, so the condition moves to WHERE with the aliases expanded. No I/O.
 
 use super::dialect::engine_name;
 use super::macros::filled;
@@ -13,19 +13,19 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::LazyLock;
 
-/// Functions that make one row of many.
+/// Names of the aggregate functions.
 static SUMS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let all = all_default_aggregate_functions();
     let names = all.iter().flat_map(|sum| std::iter::once(sum.name()).chain(sum.aliases().iter().map(String::as_str)));
     names.chain(["group_concat", Checksum::new().name()]).map(str::to_owned).collect()
 });
-/// Functions that answer otherwise the second time: what is shown must be what the condition saw.
+/// Volatile functions. They must not be duplicated, or the condition would test a different value from the one shown.
 const FICKLE: [&str; 3] = ["rand", "random", "uuid"];
 
-/// Text that names of one condition may stand for, all together.
+/// Maximum total size of the alias expansions in one condition.
 const MAX_COPIED_BYTES: usize = 1 << 20;
 
-/// Rewrites them.
+/// Moves HAVING without GROUP BY to WHERE.
 pub(crate) struct Having;
 
 impl VisitorMut for Having {
@@ -50,7 +50,7 @@ impl VisitorMut for Having {
     }
 }
 
-/// Whether one of these functions is called there, subqueries left out.
+/// Whether `part` calls an aggregate function, ignoring subqueries.
 fn has_sums(part: &impl Visit) -> bool {
     part.visit(&mut Sums { depth: 0 }).is_break()
 }
@@ -83,11 +83,11 @@ impl Visitor for Sums {
     }
 }
 
-/// Puts what is selected where its name stands.
+/// Replaces aliases with their selected expressions.
 struct Named<'a> {
     selected: &'a [SelectItem],
     depth: usize,
-    /// Bytes of text that may still be put in: a name may be used often, and stand for much.
+    /// Remaining expansion budget in bytes. An alias may occur often and expand to a large expression.
     room: usize,
 }
 
@@ -104,7 +104,7 @@ impl VisitorMut for Named<'_> {
         ControlFlow::Continue(())
     }
 
-    // After its children, so that what comes in is not visited.
+    // Replace in post-order, so that the inserted expression is not visited.
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         let Expr::Identifier(name) = &*expr else { return ControlFlow::Continue(()) };
         let meant = self.selected.iter().find_map(|item| match item {
@@ -113,7 +113,7 @@ impl VisitorMut for Named<'_> {
         });
         if let Some(meant) = meant.filter(|_| self.depth == 0) {
             let Some(room) = self.room.checked_sub(meant.to_string().len()) else {
-                // The engine will not know the name, and say so.
+                // Leave the alias in place; DataFusion reports it as an unknown column.
                 return ControlFlow::Break(());
             };
             self.room = room;

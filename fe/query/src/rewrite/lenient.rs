@@ -6,7 +6,7 @@ use super::shapes::rename;
 use datafusion::sql::sqlparser::ast::{CastKind, Expr, VisitorMut};
 use std::ops::ControlFlow;
 
-/// In the configuration of a session whose casts fail on invalid values.
+/// Session config marker that makes casts fail on invalid values.
 pub(crate) struct Strict;
 
 /// Turns casts into TRY_CAST.

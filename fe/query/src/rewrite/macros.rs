@@ -1,5 +1,4 @@
-//! Functions of MySQL that are told in terms of the engine's: a name, how many arguments, and what it stands for. Part of
-//! [`super::dialect`]'s rewriting. Pure.
+//! MySQL functions defined as macros over DataFusion's functions. Part of [`super::dialect`]'s rewriting. No I/O.
 
 use super::shapes::{call, reshape, text_of};
 use coffer_fe_sql::grammar::Grammar;
@@ -8,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{Expr, VisitMut, VisitorMut};
 use datafusion::sql::sqlparser::parser::Parser;
 use std::ops::ControlFlow;
 
-/// `_1` is the first argument.
+/// Each macro's name, argument count and expansion, in which `_1` is the first argument.
 const MACROS: &[(&str, usize, &str)] = &[
     ("bin", 1, "conv(_1, 10, 2)"),
     ("bit_count", 1, "octet_length(replace(conv(_1, 10, 2), '0', ''))"),
@@ -112,10 +111,10 @@ const MACROS: &[(&str, usize, &str)] = &[
     ("years_sub", 2, "date_add(_1, -(_2), 'YEAR')"),
 ];
 
-/// What a call stands for.
+/// Expands a function call, if it is a macro.
 pub(crate) fn expand(name: &str, arguments: &[Expr]) -> Option<Expr> {
     if matches!(name, "greatest" | "least") && !arguments.is_empty() {
-        // NULL when one of them is.
+        // The result is NULL if any argument is NULL.
         let each = |text: fn(usize) -> String| (1..=arguments.len()).map(text).collect::<Vec<String>>();
         let (nulls, all) = (each(|n| format!("_{n} IS NULL")), each(|n| format!("_{n}")));
         return filled(
@@ -124,7 +123,7 @@ pub(crate) fn expand(name: &str, arguments: &[Expr]) -> Option<Expr> {
         );
     }
     match (name, arguments) {
-        // A form without a time gives a date.
+        // A format without time specifiers returns a DATE.
         ("str_to_date", [_, form]) if !has_time(form) => return filled("date(str_to_date(_1, _2))", arguments),
         ("str_to_date", [_, form]) if text_of(form).is_some_and(|form| form.contains("%f")) => {
             return filled("as_datetime6(str_to_date(_1, _2))", arguments);
@@ -146,15 +145,15 @@ pub(crate) fn expand(name: &str, arguments: &[Expr]) -> Option<Expr> {
     filled(text, arguments)
 }
 
-/// Whether a form of `str_to_date` may have letters of a time.
+/// Whether a `str_to_date` format may contain time specifiers.
 fn has_time(form: &Expr) -> bool {
     text_of(form)
         .map(with_specifiers)
         .is_none_or(|form| "HkhIlisSfprT".chars().any(|letter| form.contains(&format!("%{letter}"))))
 }
 
-/// An expression from its text, with these for `_1` and so on. They never become text themselves: what is written in a
-/// literal would be read otherwise the second time.
+/// Parses `text` and substitutes `arguments` for `_1`, `_2` and so on. The arguments are never printed and reparsed,
+/// because that could change their string literals.
 pub fn filled(text: &str, arguments: &[Expr]) -> Option<Expr> {
     let mut expr = parsed(text)?;
     let _ = expr.visit(&mut Arguments(arguments));
@@ -167,7 +166,7 @@ fn parsed(text: &str) -> Option<Expr> {
     Some(expr)
 }
 
-/// The parser knows some functions as forms of their own.
+/// Reshapes the functions that the parser represents as special syntax nodes.
 struct Shapes;
 
 impl VisitorMut for Shapes {
@@ -184,7 +183,7 @@ struct Arguments<'a>(&'a [Expr]);
 impl VisitorMut for Arguments<'_> {
     type Break = ();
 
-    // After its children, so that arguments are not visited.
+    // Replace in post-order, so that the inserted arguments are not visited.
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         let number = match expr {
             Expr::Identifier(name) => name.value.strip_prefix('_').and_then(|number| number.parse::<usize>().ok()),
@@ -197,7 +196,7 @@ impl VisitorMut for Arguments<'_> {
     }
 }
 
-/// What `count(DISTINCT a, b)` counts: the values together, where none is NULL.
+/// The value that `count(DISTINCT a, b)` counts: a struct of the arguments, or NULL if any of them is NULL.
 pub(crate) fn together(exprs: &[Expr]) -> Option<Expr> {
     let each = |text: fn(usize) -> String| (1..=exprs.len()).map(text).collect::<Vec<String>>();
     let (there, all) = (each(|n| format!("_{n} IS NOT NULL")), each(|n| format!("_{n}")));

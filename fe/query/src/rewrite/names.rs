@@ -1,9 +1,9 @@
-//! Column names without regard to case.
+//! Case-insensitive column names.
 //!
-//! The engine compares names exactly. Operators write `L_OrderKey` for a column declared `l_orderkey`, or the other way
-//! round, so references are rewritten to the name as declared before planning: a name that is exactly that of a column or
-//! of an alias of the statement stays; else the first that differs only in ASCII case takes its place. Database and table
-//! names are exact, as everywhere in Coffer. Headings of results show aliases as written and columns as declared.
+//! DataFusion compares names exactly, but users write `L_OrderKey` for a column declared as `l_orderkey`, so references
+//! are rewritten to the declared name before planning. An exact match of a column or alias is kept; otherwise the first
+//! name that differs only in ASCII case is used. Database and table names are case-sensitive, as everywhere in Coffer.
+//! Result headings show aliases as written and columns as declared.
 
 use super::wildcards::{end_alike, known_as};
 use datafusion::sql::parser::Statement;
@@ -11,27 +11,25 @@ use datafusion::sql::sqlparser::ast::{Expr, Ident, ObjectName, Query, Select, Se
 use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow;
 
-/// The names a statement may mean.
+/// The column names and aliases that a statement may refer to.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     exact: HashSet<String>,
-    /// By lower-case name.
+    /// Declared names, keyed by their lower-case form.
     folded: HashMap<String, String>,
     /// Columns whose parts may be named after a dot.
     nested: Vec<String>,
-    /// The tables of each SELECT around the visited place, outermost first.
+    /// The tables of each enclosing SELECT, outermost first.
     scopes: Vec<Vec<ObjectName>>,
 }
 
 impl Names {
-    /// Add a column or alias.
     pub(crate) fn add(&mut self, name: &str) {
         if self.exact.insert(name.to_owned()) {
             self.folded.entry(name.to_ascii_lowercase()).or_insert_with(|| name.to_owned());
         }
     }
 
-    /// Note that a column has a nested type.
     pub(crate) fn add_nested(&mut self, name: &str) {
         self.nested.push(name.to_owned());
     }
@@ -49,9 +47,9 @@ impl Names {
         let _ = inner.visit(&mut self);
     }
 
-    /// DataFusion reads `t.k` or `db.t.k` in a subquery as a field of its column `t` or `db`, if there is one, before it looks
-    /// at outer tables. Such a reference is padded to `catalog.db.t.k` with empty names, which no column has, and which
-    /// DataFusion ignores for a table that was named without these parts.
+    /// In a subquery, DataFusion resolves `t.k` or `db.t.k` as a field of a column named `t` or `db` before it tries
+    /// outer tables. Padding the reference to `catalog.db.t.k` with empty names prevents that: no column has an empty
+    /// name, and DataFusion ignores qualifiers that the table was named without.
     fn qualify_outer(&self, parts: &mut Vec<Ident>) {
         let Some((column, qualifier)) = parts.split_last() else { return };
         if !qualifier.iter().any(|part| self.exact.contains(&part.value)) {
@@ -67,7 +65,7 @@ impl Names {
         }
     }
 
-    /// The `s` of `s.field`, unless it names a table.
+    /// Fixes the case of the `s` in `s.field`, unless it names a table.
     fn fix_nested(&self, ident: &mut Ident) {
         let mut tables = self.scopes.iter().flatten().flat_map(|table| &table.0).filter_map(|part| part.as_ident());
         if self.nested.iter().any(|name| name.eq_ignore_ascii_case(&ident.value))

@@ -1,6 +1,6 @@
-//! Marks each operand with what it is used as: a number, a text or a condition. The mark is a call of a
-//! [`crate::functions::casts::Conversion`], which [`super::typing`] resolves once the type is known. Runs after [`super::dialect`], so
-//! functions have DataFusion's names. Pure.
+//! Marks each operand with its use: number, text or condition. The marker is a call of a
+//! [`crate::functions::casts::Conversion`], which [`super::typing`] resolves once the type is known. Runs after
+//! [`super::dialect`], so functions have DataFusion's names. No I/O.
 
 use super::shapes::{arguments, call, number, taken};
 use crate::functions::casts::Target;
@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 const TEXT: Target = Target::Text(None);
 const NUMBER: Target = Target::Number(0);
 
-/// Adds the marks.
+/// Wraps each operand in its conversion marker.
 pub(crate) struct Operands;
 
 impl VisitorMut for Operands {
@@ -64,7 +64,7 @@ impl VisitorMut for Operands {
                 *op = UnaryOperator::Not;
                 mark(expr, Target::Condition);
             }
-            // A negative literal stays one.
+            // Leave a negative literal unmarked, so that it stays a literal.
             Expr::UnaryOp { op: UnaryOperator::Minus, expr } if digits(expr).is_some() || is_interval(expr) => {}
             Expr::UnaryOp { op: UnaryOperator::Minus, expr } | Expr::Ceil { expr, .. } | Expr::Floor { expr, .. } => {
                 mark(expr, NUMBER);
@@ -89,7 +89,7 @@ impl VisitorMut for Operands {
     }
 }
 
-/// What an operator takes, which is also what it returns.
+/// The operand type of an operator, which is also its result type.
 fn operand_of(op: &BinaryOperator) -> Option<Target> {
     use BinaryOperator as Op;
     match op {
@@ -102,7 +102,7 @@ fn operand_of(op: &BinaryOperator) -> Option<Target> {
     }
 }
 
-/// What a function takes at a position.
+/// The conversion for a function's argument at `position`.
 fn argument_of(function: &str, position: usize) -> Option<Target> {
     match (function, position) {
         ("ascii" | "char_length" | "character_length", _)
@@ -147,7 +147,7 @@ fn mark(expr: &mut Expr, target: Target) {
     }
 }
 
-/// Whether the syntax alone shows that no conversion is needed. This keeps chains of operators as shallow as they are.
+/// Whether the syntax alone shows that no conversion is needed. Skipping the marker keeps operator chains shallow.
 fn is_already(expr: &Expr, target: Target) -> bool {
     use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq, Spaceship};
     match expr {

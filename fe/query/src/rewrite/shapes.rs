@@ -1,5 +1,5 @@
-//! Expressions that MySQL writes in another shape than the engine: `REGEXP`, `SUBSTRING`, times plus intervals, `->`, subscripts, `MOD()`,
-//! `GROUP_CONCAT`. Part of [`super::dialect`]'s rewriting; what is not understood is left as it is. Pure.
+//! Rewrites MySQL expression forms that DataFusion lacks: `REGEXP`, `SUBSTRING`, time plus interval, `->`, subscripts,
+//! `MOD()` and `GROUP_CONCAT`. Part of [`super::dialect`]'s rewriting. Unrecognized forms are left unchanged. No I/O.
 
 use crate::convert::MAX_FRACTION;
 use crate::functions::casts::Target;
@@ -10,14 +10,14 @@ use datafusion::sql::sqlparser::ast::{
     ObjectNamePart, Subscript, UnaryOperator, Value,
 };
 
-/// Units of at least a day: added to a date they give a date.
+/// Units of a day or longer. Adding them to a DATE gives a DATE.
 const DAYS: [&str; 5] = ["YEAR", "QUARTER", "MONTH", "WEEK", "DAY"];
-/// Shorter ones.
+/// Units shorter than a day.
 const TIMES: [&str; 4] = ["HOUR", "MINUTE", "SECOND", "MICROSECOND"];
-/// Letters of a date without a time.
+/// Length of a date literal without a time.
 const DATE_LETTERS: usize = 10;
 
-/// Rewrite one expression; those within it are done.
+/// Rewrites one expression, whose children have already been rewritten.
 pub(crate) fn reshape(expr: &mut Expr) {
     let new = match expr {
         Expr::RLike { negated, expr: text, pattern, .. } => {
@@ -55,7 +55,7 @@ pub(crate) fn reshape(expr: &mut Expr) {
     }
 }
 
-/// `t.a[1].b` as calls of `element_at`. Slices are left to DataFusion.
+/// Rewrites `t.a[1].b` to calls of `element_at`. Slices are left to DataFusion.
 fn subscripted(root: &Expr, mut chain: &[AccessExpr]) -> Option<Expr> {
     let mut root = root.clone();
     if let Expr::Identifier(first) = &root {
@@ -118,7 +118,7 @@ fn of_function(function: &mut Function) -> Option<Expr> {
     }
 }
 
-/// A time and an interval of one unit.
+/// Rewrites a time plus or minus a single-unit interval.
 fn add(time: &Expr, interval: &Interval, negative: bool) -> Option<Expr> {
     if interval.last_field.is_some() || matches!(time, Expr::Interval(_)) {
         return None;
@@ -152,8 +152,8 @@ pub(crate) fn text_of(expr: &Expr) -> Option<&str> {
     }
 }
 
-/// Becomes `string_agg`, with the separator as an argument: a literal behind one expression is one too, as in the classic
-/// system.
+/// Rewrites GROUP_CONCAT to `string_agg`, with the separator as an argument. As in Doris and StarRocks, a literal after
+/// a single expression is also a separator.
 fn group_concat(function: &mut Function) -> Option<Expr> {
     let FunctionArguments::List(list) = &mut function.args else { return None };
     let mut given = Vec::with_capacity(list.args.len());
@@ -182,7 +182,7 @@ fn group_concat(function: &mut Function) -> Option<Expr> {
         _ => true,
     });
     let separator = Expr::Value(separator.into());
-    // DataFusion orders distinct values only by themselves, so they become text after they are ordered.
+    // DataFusion can order distinct values only by the values themselves, so convert them to text after ordering.
     if list.duplicate_treatment == Some(DuplicateTreatment::Distinct) && !list.clauses.is_empty() {
         list.args = vec![unnamed(text)];
         rename(function, "array_agg");
@@ -206,7 +206,6 @@ fn minus(expr: Expr) -> Expr {
     Expr::UnaryOp { op: UnaryOperator::Minus, expr: Box::new(nested(expr)) }
 }
 
-/// A numeric literal.
 pub(crate) fn number(digits: &str) -> Expr {
     Expr::Value(Value::Number(digits.to_owned(), false).into())
 }
@@ -215,17 +214,16 @@ fn cast(expr: Expr, data_type: DataType) -> Expr {
     Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
 }
 
-/// Move an expression out of its place.
+/// Takes an expression, leaving NULL in its place.
 pub(crate) fn taken(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, Expr::Value(Value::Null.into()))
 }
 
-/// A value as DATETIME(`digits`).
+/// Converts a value to DATETIME(`digits`).
 pub(crate) fn datetime(expr: Expr, digits: u64) -> Expr {
     call(&Target::DateTime(Some(digits.min(MAX_FRACTION.into()) as u8)).name(), vec![expr])
 }
 
-/// A function call.
 pub(crate) fn call(name: &str, args: Vec<Expr>) -> Expr {
     let args = args.into_iter().map(unnamed).collect();
     Expr::Function(Function {
@@ -240,12 +238,10 @@ pub(crate) fn call(name: &str, args: Vec<Expr>) -> Expr {
     })
 }
 
-/// Call another function with the same arguments.
 pub(crate) fn rename(function: &mut Function, name: &str) {
     function.name = ObjectName(vec![ObjectNamePart::Identifier(Ident::new(name))]);
 }
 
-/// Its arguments, where it has a list.
 pub(crate) fn arguments(function: &mut Function) -> Option<&mut Vec<FunctionArg>> {
     match &mut function.args {
         FunctionArguments::List(list) => Some(&mut list.args),

@@ -1,4 +1,4 @@
-//! Gives the field names of a column's type to the positional STRUCT constructors of a value for it. Pure.
+//! Adds a column type's field names to the positional STRUCT constructors in a value for that column. No I/O.
 
 use super::shapes::{arguments, call};
 use coffer_table::ColumnType;

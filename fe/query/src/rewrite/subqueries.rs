@@ -1,9 +1,10 @@
-//! Comparisons with subqueries that the engine answers otherwise than SQL does, in forms that it answers rightly. Pure.
+//! Rewrites subquery comparisons that DataFusion evaluates wrongly or rejects into forms that it handles. No I/O.
 //!
-//! - `x NOT IN (SELECT ...)` beside OR, and `NOT (x IN (SELECT ...) AND ...)`: the engine forgets that NULL may be anything.
-//!   Alone, or beside AND, it does not.
-//! - EXISTS and IN with a subquery among what is selected, which the engine knows in conditions only: they become counts.
-//! - `x > ALL (SELECT x ...)`: the engine takes the column of the subquery for that of the statement when both have one name.
+//! - `x NOT IN (SELECT ...)` under OR, and `NOT (x IN (SELECT ...) AND ...)`: DataFusion ignores NULL semantics there.
+//! - EXISTS and IN subqueries in the select list: DataFusion supports them only in conditions, so they become counts.
+//! - `x > ALL (SELECT x ...)`: DataFusion confuses the inner and outer columns when they have the same name.
+//!
+//! NOT IN is left unchanged when it stands alone or under AND.
 
 use super::macros::filled;
 use datafusion::sql::sqlparser::ast::{
@@ -14,7 +15,6 @@ use std::ops::ControlFlow;
 /// The name of the column of a subquery under ANY or ALL.
 const ANY_VALUE: &str = "value of the subquery";
 
-/// Rewrites them.
 pub(crate) struct Subqueries;
 
 impl VisitorMut for Subqueries {
@@ -42,7 +42,7 @@ impl VisitorMut for Subqueries {
     }
 }
 
-/// Rewrites what is selected, but not what stands in subqueries there.
+/// Rewrites select list expressions, without descending into their subqueries.
 struct Selected {
     depth: usize,
 }
@@ -86,7 +86,7 @@ fn exists(query: &Query) -> Option<Expr> {
     Some(expr)
 }
 
-/// The number of rows of a plain SELECT, which may use columns of the statement around it.
+/// An expression that counts the rows of a plain, possibly correlated SELECT.
 fn counted(query: &Query) -> Option<Expr> {
     let SetExpr::Select(select) = query.body.as_ref() else { return None };
     let one_row_each = |item: &SelectItem| match item {
@@ -108,7 +108,7 @@ fn counted(query: &Query) -> Option<Expr> {
     Some(Expr::Subquery(Box::new(query)))
 }
 
-/// `value IN (query)` with all that NULL means there.
+/// An equivalent of `value IN (query)` with full NULL semantics.
 fn is_among(value: &Expr, query: &Query) -> Option<Expr> {
     let text = "(CASE WHEN (SELECT count(*) FROM (SELECT the_rows) AS in_rows) = 0 THEN false WHEN _1 IS NULL THEN NULL \
                 WHEN (SELECT count(*) FROM (SELECT the_rows) AS in_rows (in_value) WHERE in_value = _1) > 0 THEN true \
@@ -127,7 +127,7 @@ fn rename_column(query: &mut Query) {
     }
 }
 
-/// Conditions that all have to hold: of each the engine knows what to do with one that is IN alone.
+/// Rewrites each conjunct of a condition. DataFusion handles a conjunct that is a bare IN or NOT IN correctly.
 fn conjuncts(condition: &mut Expr) {
     match condition {
         Expr::BinaryOp { left, op: BinaryOperator::And, right } => {
@@ -148,7 +148,7 @@ fn is_in(expr: &Expr) -> bool {
     }
 }
 
-/// A part of a condition; `wanted` says whether it has to be true, or false, for the whole to hold.
+/// Rewrites part of a condition. `wanted` is the value that the part needs for the whole condition to hold.
 fn within(expr: &mut Expr, wanted: bool) {
     let new = match expr {
         Expr::BinaryOp { left, op: BinaryOperator::And | BinaryOperator::Or, right } => {
@@ -170,7 +170,7 @@ fn within(expr: &mut Expr, wanted: bool) {
     }
 }
 
-/// True exactly where `value NOT IN (query)` is; never NULL.
+/// An expression that is true exactly when `value NOT IN (query)` is, and is never NULL.
 fn surely_not_in(value: &Expr, query: &Query) -> Option<Expr> {
     let text = "((SELECT count(*) FROM (SELECT the_rows) AS in_rows) = 0 OR (_1 IS NOT NULL AND (SELECT count(*) FROM (SELECT \
                 the_rows) AS in_rows (in_value) WHERE in_value IS NULL) = 0 AND _1 NOT IN (SELECT the_rows)))";
@@ -179,7 +179,7 @@ fn surely_not_in(value: &Expr, query: &Query) -> Option<Expr> {
     Some(expr)
 }
 
-/// Puts a query where `SELECT the_rows` stands.
+/// Replaces the placeholder `SELECT the_rows` with a query.
 struct Rows<'a>(&'a Query);
 
 impl VisitorMut for Rows<'_> {

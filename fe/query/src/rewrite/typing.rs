@@ -48,7 +48,7 @@ impl AnalyzerRule for Types {
     }
 }
 
-/// Gives MySQL's meaning to the casts that type coercion added.
+/// Gives MySQL semantics to the casts that type coercion added.
 #[derive(Debug)]
 struct ImplicitCasts;
 
@@ -86,7 +86,7 @@ fn rewrite(node: LogicalPlan, rule: fn(Expr, &DFSchema) -> Result<Expr>) -> Resu
     node?.data.recompute_schema()
 }
 
-/// The keys of USING, NATURAL JOIN, INTERSECT and EXCEPT are compared without an `=` expression.
+/// Converts the join keys of USING, NATURAL JOIN, INTERSECT and EXCEPT, which are compared without an `=` expression.
 fn join_keys(mut node: LogicalPlan) -> Result<LogicalPlan> {
     if let LogicalPlan::Join(join) = &mut node {
         let schema = merge_schema(&[&join.left, &join.right]);
@@ -153,7 +153,7 @@ fn function(mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
         return Ok(casts::resolve(take(value), conversion.target, schema));
     }
     if let Some(array) = call.args.last().and_then(|last| array_as_text(last, schema)) {
-        // As in Doris, these two work on the elements.
+        // As in Doris, `reverse` and `concat_ws` of an array work on its elements.
         match (call.func.name(), &call.args[..]) {
             ("reverse", [_]) => return Ok(array_reverse(array.clone())),
             ("concat_ws", [separator, _]) => return Ok(nested::join_elements(array.clone(), separator.clone())),
@@ -184,16 +184,16 @@ fn function(mut call: ScalarFunction, schema: &DFSchema) -> Result<Expr> {
     Ok(with_fraction(Expr::ScalarFunction(call), digits, schema))
 }
 
-/// What remains to be done with the result of an aggregate or window function.
+/// Post-processing for the result of an aggregate or window function.
 enum Finish {
     Nothing,
-    /// It was computed in a wider type.
+    /// Narrow the result, which was computed in a wider type.
     Narrow,
-    /// It is a DATETIME with these fractional digits.
+    /// Declare the result as a DATETIME with these fractional digits.
     Fraction(u8),
 }
 
-/// Make sums accumulate in a type that cannot overflow, and `max` and the like keep the digits of a DATETIME(n).
+/// Widens sums so that they cannot overflow, and makes `max` and similar keep the digits of a DATETIME(n).
 fn aggregates(mut node: LogicalPlan) -> Result<LogicalPlan> {
     let declared = Arc::clone(node.schema());
     let (calls, input) = match &mut node {
@@ -213,7 +213,8 @@ fn aggregates(mut node: LogicalPlan) -> Result<LogicalPlan> {
     })
 }
 
-/// Move HAVING below the projection that [`aggregates`] added: a correlated subquery must have it right above its aggregate.
+/// Moves HAVING below the projection that [`aggregates`] added. A correlated subquery needs it directly above the
+/// aggregate.
 fn having(filter: &Filter) -> Result<Option<LogicalPlan>> {
     let LogicalPlan::Projection(Projection { expr, input, schema, .. }) = filter.input.as_ref() else {
         return Ok(None);
@@ -239,7 +240,7 @@ fn prepare(call: &mut Expr, schema: &DFSchema) -> Finish {
     let (name, args) = match call {
         Expr::Alias(alias) => return prepare(&mut alias.expr, schema),
         Expr::AggregateFunction(call) => (call.func.name(), &mut call.params.args),
-        // Distinct INT values cannot overflow BIGINT, the only type for which DataFusion slides a distinct sum.
+        // Distinct INT values cannot overflow BIGINT, the only type for which DataFusion has a sliding distinct sum.
         Expr::WindowFunction(call)
             if call.params.distinct && call.params.args.iter().all(|arg| is_small(arg, schema)) =>
         {

@@ -4,7 +4,6 @@ use coffer_stdx::{Error, Result};
 use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr};
 use serde::{Deserialize, Serialize};
 
-/// The versions that a statement reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Versions {
     /// Only the rows loaded after this version; 0 for all.

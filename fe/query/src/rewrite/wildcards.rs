@@ -1,11 +1,11 @@
-//! `SELECT t.* FROM d.t`: the engine wants the table before `.*` written exactly as FROM has it, MySQL does not. Pure.
+//! `SELECT t.* FROM d.t`: unlike MySQL, DataFusion needs the qualifier before `.*` to match FROM exactly. No I/O.
 
 use coffer_fe_sql::view_text::qualifiers;
 use datafusion::sql::sqlparser::ast::{ObjectName, Select, TableFactor, TableWithJoins, VisitorMut};
 use std::iter;
 use std::ops::ControlFlow;
 
-/// Writes each as the one table of FROM that it can mean.
+/// Rewrites each wildcard qualifier to the single FROM table that it matches.
 pub(crate) struct Wildcards;
 
 impl VisitorMut for Wildcards {
@@ -37,7 +37,7 @@ pub(crate) fn known_as(from: &TableWithJoins) -> Vec<ObjectName> {
     names.collect()
 }
 
-/// Whether two names agree in the parts that both have.
+/// Whether two qualified names match in their common trailing parts.
 pub(crate) fn end_alike(one: &ObjectName, other: &ObjectName) -> bool {
     let mut parts = one.0.iter().rev().zip(other.0.iter().rev());
     parts.all(|(one, other)| one.as_ident().map(|it| &it.value) == other.as_ident().map(|it| &it.value))

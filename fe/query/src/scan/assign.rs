@@ -1,24 +1,22 @@
-//! Which replica of each tablet is read, and which tablets are read one after the other. Pure.
+//! Chooses a replica for each tablet and groups the tablets into streams. No I/O.
 //!
-//! Living replicas come first, those that were last reported at an older version after the others (they may have caught
-//! up); among equals the backend with the least to do so far, so that the work spreads. Tablets of one backend share its
-//! streams; the number of streams is bounded whatever the number of tablets.
+//! Live replicas come first, and among them those last reported at an older version come last, since they may have
+//! caught up. Ties go to the least loaded backend. A backend's tablets share its streams, and the number of streams is
+//! bounded regardless of the number of tablets.
 
 use super::pin::TabletRead;
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
 
-/// Streams of one scan at most.
 const MAX_STREAMS: usize = 32;
 
-/// What to expect of a replica, best first.
+/// Replica preference, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Standing {
-    /// Nothing speaks against it.
+    /// Alive and not known to lag.
     Good,
     /// Last reported at an older version.
     Behind,
-    /// Its backend is not alive.
     Dead,
 }
 
@@ -42,7 +40,7 @@ pub(crate) fn assign(
     let total: usize = by_backend.values().map(Vec::len).sum();
     let mut groups = Vec::new();
     for tablets in by_backend.into_values() {
-        // A share of the streams that follows the share of the tablets, at least one.
+        // Give each backend streams in proportion to its tablets, and at least one.
         let share = (streams * tablets.len() / total.max(1)).clamp(1, tablets.len());
         let size = tablets.len().div_ceil(share);
         groups.extend(tablets.chunks(size).map(<[TabletRead]>::to_vec));
@@ -50,7 +48,7 @@ pub(crate) fn assign(
     merge(groups)
 }
 
-/// Joins lists until there are no more than [`MAX_STREAMS`].
+/// Merges lists until there are at most [`MAX_STREAMS`].
 fn merge(groups: Vec<Vec<TabletRead>>) -> Vec<Vec<TabletRead>> {
     if groups.len() <= MAX_STREAMS {
         return groups;

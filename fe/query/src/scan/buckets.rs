@@ -1,5 +1,5 @@
-//! Which buckets a query can leave out: rows go to a bucket by a hash of the distribution columns, so where a condition
-//! gives each of them a value, or a few, only the buckets of those can hold such rows. Pure.
+//! Bucket pruning. Rows are placed by a hash of the distribution columns, so if the conditions limit each of those
+//! columns to a few values, only the matching buckets are read. No I/O.
 
 use coffer_fe_meta::catalog::table::Table;
 use coffer_table::route::hash_rows;
@@ -11,20 +11,20 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// More combinations of values than this are not followed; every bucket is read then.
+/// Maximum value combinations. With more, every bucket is read.
 const MAX_KEYS: usize = 1_024;
 
-/// The hashes of rows that the conditions allow; `None`: any.
+/// The distribution hashes that the conditions allow, or `None` for all.
 #[derive(Debug)]
 pub(crate) struct Buckets(Option<BTreeSet<u32>>);
 
 impl Buckets {
-    /// From the conditions of a scan, all of which hold.
+    /// Derives the buckets from a scan's ANDed conditions.
     pub(crate) fn new(table: &Table, conditions: &[Expr]) -> Buckets {
         Buckets(hashes(table, conditions))
     }
 
-    /// Whether the bucket of this number, of so many, may hold rows.
+    /// Whether bucket number `bucket` of `count` may hold matching rows.
     pub(crate) fn may_hold(&self, bucket: usize, count: usize) -> bool {
         self.0.as_ref().is_none_or(|hashes| hashes.iter().any(|hash| *hash as usize % count.max(1) == bucket))
     }
@@ -59,7 +59,7 @@ fn hashes(table: &Table, conditions: &[Expr]) -> Option<BTreeSet<u32>> {
     hash_rows(&batch, &positions).ok().map(|hashes| hashes.into_iter().collect())
 }
 
-/// The only values that a condition allows a column, as the column keeps them.
+/// The values that a condition restricts a column to, in the column's type.
 fn values(condition: &Expr, name: &str, kind: &DataType) -> Option<Vec<ScalarValue>> {
     let is_column = |expr: &Expr| matches!(expr, Expr::Column(column) if column.name.eq_ignore_ascii_case(name));
     let value = |expr: &Expr| match expr {

@@ -1,8 +1,8 @@
-//! Conditions of the engine as those of a scan, for what backends can tell: comparisons of a column with a value of its own
-//! type or with another column, IN, LIKE, IS NULL, and AND, OR and NOT of these. Pure.
+//! Translates DataFusion predicates to scan conditions that backends can evaluate: comparisons of a column with a
+//! literal of its type or with another column, IN, LIKE, IS NULL, and AND, OR and NOT of these. No I/O.
 //!
-//! [`exact`] gives the same condition or none. [`implied`] gives one that is true at least wherever the other is, for what is
-//! only there to leave out rows early.
+//! [`exact`] returns an equivalent condition or none. [`implied`] may return a weaker one, for filters that only
+//! discard rows early.
 
 use coffer_proto::v1::{
     ScanComparison, ScanCondition, ScanConditions, ScanLike, ScanList, ScanOperator, ScanValue, scan_comparison::With,
@@ -20,28 +20,28 @@ use datafusion::physical_expr::expressions::{
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use std::sync::Arc;
 
-/// Values of one IN; longer lists stay with the engine.
+/// Maximum values in a pushed-down IN list. DataFusion evaluates longer ones.
 const MAX_LIST: usize = 10_000;
-/// Conditions within conditions; the wire has a limit too.
+/// Maximum nesting depth of a condition. The wire format is limited too.
 const MAX_DEPTH: usize = 16;
 
-/// A condition on the columns of a table as the engine evaluates it; none where it does more than look at rows.
+/// The physical expression for a condition on a table's columns; `None` if the rows alone cannot evaluate it.
 pub(crate) fn physical(condition: &Expr, schema: &DFSchema) -> Option<Arc<dyn PhysicalExpr>> {
     let condition = unnormalize_col(condition.clone());
     create_physical_expr(&condition, schema, &ExecutionProps::new(), &PhysicalPlanningContext::default()).ok()
 }
 
-/// The same condition for backends.
+/// An equivalent condition for backends, if there is one.
 pub(crate) fn exact(condition: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Option<ScanCondition> {
     Translation { schema, loose: false }.condition(condition, MAX_DEPTH)
 }
 
-/// A condition that is true at least for the same rows.
+/// A condition for backends that keeps at least the rows that `condition` keeps.
 pub(crate) fn implied(condition: &Arc<dyn PhysicalExpr>, schema: &Schema) -> Option<ScanCondition> {
     Translation { schema, loose: true }.condition(condition, MAX_DEPTH)
 }
 
-/// All of some conditions.
+/// The conjunction of `conditions`, or `None` if there are none.
 pub(crate) fn all(conditions: Vec<ScanCondition>) -> Option<ScanCondition> {
     match conditions.len() {
         0 | 1 => conditions.into_iter().next(),
@@ -86,7 +86,7 @@ impl Translation<'_> {
             };
         }
         if let Some(negated) = expr.downcast_ref::<NotExpr>() {
-            // What is only implied says nothing when it is turned around.
+            // Negating a weaker condition would drop matching rows, so the operand must be exact.
             return Translation { loose: false, ..self }.condition(negated.arg(), depth).map(not);
         }
         if let Some(null) = expr.downcast_ref::<IsNullExpr>() {
@@ -113,7 +113,7 @@ impl Translation<'_> {
             let truth = ScanComparison { column, operator: ScanOperator::Equal.into(), with };
             return Some(condition(Kind::Compare(truth)));
         }
-        // What a join knows of its parts comes as a choice between them.
+        // A partitioned join's dynamic filter is a CASE over its partitions, so accept any branch.
         let case = expr.downcast_ref::<CaseExpr>().filter(|_| self.loose)?;
         let outcomes = case.when_then_expr().iter().map(|(_, then)| then).chain(case.else_expr());
         outcomes.map(|outcome| self.condition(outcome, depth)).collect::<Option<_>>().map(any)
@@ -160,7 +160,6 @@ impl Translation<'_> {
         }
     }
 
-    /// Name and type of a column.
     fn column(self, expr: &Arc<dyn PhysicalExpr>) -> Option<(String, DataType)> {
         self.column_of(expr.as_ref())
     }
@@ -172,7 +171,7 @@ impl Translation<'_> {
     }
 }
 
-/// What a chain of ANDs or ORs connects.
+/// The operands of a chain of ANDs or ORs.
 fn parts(binary: &BinaryExpr, operator: Operator) -> Vec<&Arc<dyn PhysicalExpr>> {
     let (mut parts, mut left) = (Vec::new(), vec![binary.right(), binary.left()]);
     while let Some(next) = left.pop() {
@@ -184,7 +183,7 @@ fn parts(binary: &BinaryExpr, operator: Operator) -> Vec<&Arc<dyn PhysicalExpr>>
     parts
 }
 
-/// A literal of exactly this type, and not NULL.
+/// The value of a non-NULL literal of exactly this type.
 fn value_of(expr: &Arc<dyn PhysicalExpr>, kind: &DataType) -> Option<ScanValue> {
     let value = expr.as_ref().downcast_ref::<Literal>()?.value();
     if value.data_type() != *kind {
@@ -206,7 +205,7 @@ fn value_of(expr: &Arc<dyn PhysicalExpr>, kind: &DataType) -> Option<ScanValue> 
     Some(ScanValue { kind: Some(value) })
 }
 
-/// A number from the wire as a value of this type.
+/// Converts a wire-format number to a scalar of this type.
 pub(crate) fn scalar_of(value: &ScanValue, kind: &DataType) -> Option<ScalarValue> {
     let Some(scan_value::Kind::Whole(bytes)) = &value.kind else { return None };
     let whole = i128::from_le_bytes(bytes.as_ref().try_into().ok()?);

@@ -1,4 +1,4 @@
-//! The scan of a table in a plan: lists of tablets, one output partition for each.
+//! The physical plan node of a table scan, with one output partition per list of tablets.
 
 use super::fetch::{ScanSpec, read};
 use super::pin::TabletRead;
@@ -27,10 +27,10 @@ use std::sync::Arc;
 /// Batches that a scan reads ahead per stream.
 const READ_AHEAD: usize = 2;
 
-/// What is known of a scan beforehand.
+/// Planning information about a scan.
 #[derive(Debug, Clone)]
 pub(crate) struct Facts {
-    /// Of the rows that backends send.
+    /// Statistics of the rows that backends send.
     pub(crate) statistics: Statistics,
     /// Partitions and tablets, for EXPLAIN.
     pub(crate) shown: String,
@@ -55,7 +55,7 @@ impl ScanExec {
         streams: Vec<Vec<TabletRead>>,
         facts: Facts,
     ) -> ScanExec {
-        // A table without rows is still one, empty, stream.
+        // An empty table still needs one stream.
         let streams = if streams.is_empty() { vec![Vec::new()] } else { streams };
         let properties = PlanProperties::new(
             EquivalenceProperties::new(Arc::clone(&spec.schema)),
@@ -66,12 +66,11 @@ impl ScanExec {
         ScanExec { source, spec: Arc::new(spec), streams, facts, properties: Arc::new(properties) }
     }
 
-    /// The same scan with these hints.
     fn with_hints(&self, hints: Vec<Hint>) -> ScanExec {
         ScanExec { spec: Arc::new(ScanSpec { hints, ..self.spec.as_ref().clone() }), ..self.clone() }
     }
 
-    /// The same scan, which gets the keys of a join when that has them; none when it has no use for them.
+    /// A copy of the scan that receives the keys of this join, or `None` if it has no filter from that join.
     pub(crate) fn with_keys(&self, join: u64, keys: &Arc<Keys>) -> Option<ScanExec> {
         let mut hints = self.spec.hints.clone();
         let hint = hints.iter_mut().find(|hint| hint.filter.expression_id() == Some(join))?;
@@ -131,7 +130,7 @@ impl ExecutionPlan for ScanExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    /// Takes what operators above find out while they run, and promises nothing.
+    /// Accepts dynamic filters from parent operators as hints, without promising to apply them.
     fn handle_child_pushdown_result(
         &self,
         phase: FilterPushdownPhase,
@@ -148,7 +147,7 @@ impl ExecutionPlan for ScanExec {
         Ok(answer.with_updated_node(Arc::new(self.with_hints([self.spec.hints.clone(), hints].concat()))))
     }
 
-    /// What a plan found out when it ran first does not hold when it runs again.
+    /// Drops the hints, because those of the first execution do not apply to a later one.
     fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
         Ok(Arc::new(self.with_hints(Vec::new())))
     }
@@ -170,7 +169,7 @@ impl ExecutionPlan for ScanExec {
             return internal_err!("scan of table '{}' has no stream {partition}", self.spec.table_name);
         };
         let (source, spec) = (Arc::clone(&self.source), Arc::clone(&self.spec));
-        // Nothing is asked before the first batch is wanted: a join has read its other side then, and hints are known.
+        // Start lazily on the first poll. By then a join has read its build side, so the hints are known.
         let begin = async move {
             let mut builder = RecordBatchReceiverStreamBuilder::new(Arc::clone(&spec.schema), READ_AHEAD);
             let (sender, mut batches) = (builder.tx(), Box::pin(read(source, spec, tablets)));

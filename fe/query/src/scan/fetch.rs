@@ -1,11 +1,10 @@
-//! Reads tablets one after the other, each from one of its replicas, and goes on with another replica when one fails.
+//! Reads tablets in sequence, failing over to another replica on errors.
 //!
-//! Every tablet is a request of its own. Rowsets are immutable, replicas got the rows of every load in the same order, and
-//! a scan of a version reads them in a fixed order: the n-th row of a tablet at a version is the same row on every replica.
-//! Where that order depends on how far compaction has merged rowsets, the first replica says how it has them, and the next
-//! is asked to read as if it had them so. A stream that breaks in the middle of a tablet is thus taken up again elsewhere
-//! by leaving out as many rows as were already handed on; nothing is read twice and nothing is buffered. When no other
-//! replica can read in that way any more, the statement fails and can be run again.
+//! Each tablet is a separate request. Rowsets are immutable, replicas receive each load's rows in the same order, and a
+//! scan reads them in a fixed order, so a tablet's n-th row at a version is the same on every replica. Where the order
+//! depends on compaction, the first replica reports its rowset layout and the next is asked to read with that layout. A
+//! stream that breaks within a tablet therefore resumes on another replica by skipping the rows already delivered,
+//! without duplicates or buffering. If no replica can reproduce the layout, the statement fails and can be rerun.
 //!
 //! Nothing is written here.
 
@@ -23,31 +22,30 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What is read of each tablet.
+/// The parameters of a scan, shared by all its tablets.
 #[derive(Debug, Clone)]
 pub(crate) struct ScanSpec {
     pub(crate) table: TableId,
-    /// For messages.
+    /// The table name, for error messages.
     pub(crate) table_name: String,
-    /// The columns, in output order; may be none.
+    /// The columns, in output order. May be empty.
     pub(crate) schema: SchemaRef,
-    /// The columns of the table as JSON, when ALTER TABLE changed them; else empty.
+    /// The table's schema as JSON if ALTER TABLE has changed its columns, otherwise empty.
     pub(crate) changed: String,
     /// Only the rows loaded after this version; 0 for all.
     pub(crate) after_version: u64,
-    /// Rows wanted in all, if not all.
+    /// Maximum total number of rows, if limited.
     pub(crate) limit: Option<usize>,
-    /// Which rows are wanted.
+    /// The pushed-down condition.
     pub(crate) condition: Option<ScanCondition>,
-    /// What makes that narrower while the statement runs.
+    /// Runtime filters that narrow the condition during execution.
     pub(crate) hints: Vec<Hint>,
     pub(crate) addresses: Arc<BTreeMap<BackendId, String>>,
-    /// Backends that did not answer this scan: they are asked last from then on. One whose machine is gone takes seconds
-    /// to be given up, which must not add up over its tablets.
+    /// Unreachable backends, which are tried last. Detecting a dead machine takes seconds, which must not be repeated
+    /// for each tablet.
     pub(crate) away: Away,
 }
 
-/// Backends that were not reached.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Away(Arc<Mutex<BTreeSet<BackendId>>>);
 
@@ -56,7 +54,7 @@ impl Away {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(backend);
     }
 
-    /// Put the first that is not away in front of the others.
+    /// Moves the first replica that is not known to be unreachable to the front.
     fn sort(&self, replicas: &mut [BackendId]) {
         let away = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(first) = replicas.iter().position(|backend| !away.contains(backend)) {
@@ -66,14 +64,14 @@ impl Away {
 }
 
 impl ScanSpec {
-    /// Which rows are wanted, as far as it is known now.
+    /// The pushed-down condition combined with the current runtime filters.
     fn condition_now(&self) -> Option<ScanCondition> {
         let hints = self.hints.iter().flat_map(|hint| hint.now(&self.schema));
         all(self.condition.iter().cloned().chain(hints).collect())
     }
 }
 
-/// The rows of some tablets.
+/// Streams the rows of `tablets`, in order.
 pub(crate) fn read(
     source: Arc<dyn Source>,
     spec: Arc<ScanSpec>,
@@ -96,23 +94,22 @@ pub(crate) fn read(
     })
 }
 
-/// One tablet being read.
 struct Reader {
     source: Arc<dyn Source>,
     spec: Arc<ScanSpec>,
     tablet: TabletRead,
-    /// The same for all replicas: the n-th row depends on it.
+    /// The condition, fixed for all replicas because row positions depend on it.
     condition: Option<ScanCondition>,
-    /// The replica asked next.
+    /// Index of the next replica to try.
     next: usize,
     open: Option<Batches>,
-    /// The layout of the replica whose rows were handed on.
+    /// Rowset layout of the replica whose rows were delivered.
     layout: String,
-    /// Rows handed on.
+    /// Number of rows delivered.
     done: usize,
-    /// Rows of the open stream to leave out.
+    /// Rows to skip in the open stream.
     skip: usize,
-    /// Why replicas failed.
+    /// Errors of the replicas tried so far.
     failures: Vec<Error>,
 }
 
@@ -180,7 +177,7 @@ impl Reader {
         Ok(())
     }
 
-    /// The replica asked last.
+    /// The replica tried last.
     fn asked(&self) -> Option<BackendId> {
         self.tablet.replicas.get(self.next.checked_sub(1)?).copied()
     }
@@ -200,7 +197,7 @@ impl Reader {
         }
     }
 
-    /// Go on with the next replica if that can help.
+    /// Handles a replica's error: fails over if another replica may succeed.
     fn failed(&mut self, error: Error) -> Result<()> {
         self.open = None;
         match error.kind() {
@@ -249,7 +246,7 @@ impl Reader {
         )
     }
 
-    /// A backend that knows no conditions or version ranges sends all rows.
+    /// Fails if an older backend ignored the condition or version range and sent all rows.
     fn check(&self, batch: &RecordBatch) -> Result<()> {
         let applied = |key| batch.schema_ref().metadata().contains_key(key);
         if (self.condition.is_none() || applied(CONDITION)) && (self.spec.after_version == 0 || applied(AFTER_VERSION))
@@ -262,7 +259,7 @@ impl Reader {
         )))
     }
 
-    /// The batch under the scan's schema; a backend that sends other types has other ideas of the table.
+    /// Converts a batch to the scan's schema. A type mismatch means that the backend has a different table definition.
     fn fit(&self, batch: &RecordBatch) -> Result<RecordBatch> {
         let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
         let columns = batch.columns().iter().map(widened).collect();
@@ -275,7 +272,7 @@ impl Reader {
     }
 }
 
-/// Decimals as the engine has them: they came with 64 bits where that was enough.
+/// Widens decimals that were sent as 64 bits to the 128 bits that the plan expects.
 fn widened(column: &ArrayRef) -> ArrayRef {
     match column.data_type() {
         DataType::Decimal64(precision, scale) => {
@@ -332,7 +329,7 @@ mod tests {
         memory.break_after("b1", 1, 1, Error::unavailable("gone"));
         memory.break_after("b2", 1, 0, Error::not_found("no such tablet"));
         assert_eq!(all(&memory, None, 2).await.unwrap(), [1, 2, 3, 4, 5, 6]);
-        // Who did not answer is not asked for the next tablet; who only lacked this one is.
+        // An unreachable backend is skipped for the next tablet; one that only lacked this tablet is tried again.
         let asked: Vec<(String, u64)> =
             [("b1", 1), ("b2", 1), ("b3", 1), ("b2", 2)].map(|(b, t)| (b.to_owned(), t)).into();
         assert_eq!(memory.opened(), asked);
@@ -354,7 +351,7 @@ mod tests {
             error.message().contains("merged; its first rows") && error.kind() == ErrorKind::Unavailable,
             "{error}"
         );
-        // Before the first row any order will do.
+        // Before the first row is delivered, any layout is acceptable.
         assert_eq!(memory.layouts(), ["", "", "2-5"]);
     }
 

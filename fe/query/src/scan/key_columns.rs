@@ -1,4 +1,4 @@
-//! Partition columns in conditions: which one an expression names, and which key number a literal is there. Pure.
+//! Resolves partition columns in conditions, and converts literals to partition key numbers. No I/O.
 
 use coffer_table::{ColumnType, Scalar};
 use datafusion::common::ScalarValue;
@@ -7,7 +7,7 @@ use datafusion::logical_expr::Expr;
 /// A partition column: name as declared and type.
 pub(crate) type KeyColumn<'a> = (&'a str, ColumnType);
 
-/// The place of a partition column.
+/// The index of the partition column that `expr` refers to.
 pub(crate) fn column_of(columns: &[KeyColumn<'_>], expr: &Expr) -> Option<usize> {
     match expr {
         Expr::Column(column) => columns.iter().position(|(name, _)| name.eq_ignore_ascii_case(&column.name)),
@@ -15,13 +15,14 @@ pub(crate) fn column_of(columns: &[KeyColumn<'_>], expr: &Expr) -> Option<usize>
     }
 }
 
-/// A literal as a key number of the column's type; far from the ends of i128, so that neighbours exist.
+/// Converts a literal to a key number of the column's type. The result is far from the i128 limits, so adding or
+/// subtracting 1 cannot overflow.
 pub(crate) fn number_of(kind: ColumnType, expr: &Expr) -> Option<i128> {
     let Expr::Literal(value, _) = expr else { return None };
     let whole = !matches!(kind, ColumnType::Date | ColumnType::DateTime { .. });
     match value {
         ScalarValue::Utf8(Some(text)) | ScalarValue::Utf8View(Some(text)) | ScalarValue::LargeUtf8(Some(text)) => {
-            // Whole numbers compare with text in ways of their own; leave those to the query.
+            // Integers compare with text by special rules, so do not prune on such comparisons.
             if whole { None } else { Scalar::parse(kind, text).ok().map(Scalar::order) }
         }
         ScalarValue::Date32(Some(days)) => match kind {

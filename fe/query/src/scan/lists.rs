@@ -1,7 +1,7 @@
-//! Which LIST partitions a query can leave out: those of which no key can meet the conditions. Pure.
+//! Pruning of LIST partitions: skips those where no key can satisfy the conditions. No I/O.
 //!
-//! Part of [`super::prune`], which says what a condition may compare; here texts take part, and a key has to meet all
-//! conditions at once. What is not understood is met by every key.
+//! This supports the comparisons of [`super::prune`], plus text values. A single key must satisfy all conditions. An
+//! unrecognized condition matches every key.
 
 use super::key_columns::{KeyColumn, column_of, number_of};
 use coffer_table::{ColumnType, ListValue};
@@ -11,14 +11,14 @@ use datafusion::logical_expr::{Between, BinaryExpr, Expr, Operator};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-/// A value that is not NULL, of a key or of a condition; those of one column are of one kind.
+/// A non-NULL value of a key or condition. All values of one column use the same variant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Value {
     Number(i128),
     Text(String),
 }
 
-/// What a condition says about a key; columns are places in it.
+/// A predicate on a partition key. Columns are indexes into the key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Test {
     Compare(usize, Operator, Value),
@@ -30,7 +30,7 @@ pub(crate) enum Test {
 }
 
 impl Test {
-    /// From a condition; `None` where it says nothing about the partition columns.
+    /// Translates a condition. `None` if it does not constrain the partition columns.
     pub(crate) fn new(columns: &[KeyColumn<'_>], condition: &Expr) -> Option<Test> {
         use Operator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
         let compared = |column: &Expr, op: Operator, literal: &Expr| {
@@ -112,7 +112,7 @@ mod tests {
 
     const COLUMNS: [KeyColumn<'static>; 2] = [("city", ColumnType::Varchar { length: 9 }), ("day", ColumnType::Date)];
 
-    /// Which of oslo, turku and (no city, no day) may be read.
+    /// The indexes of the partitions (oslo, turku, all-NULL key) that `condition` may read.
     fn read(condition: Expr) -> Option<Vec<usize>> {
         let key = |city: &str, day: &str| {
             [(COLUMNS[0].1, city), (COLUMNS[1].1, day)].map(|(kind, text)| ListValue::parse(kind, text).unwrap())
@@ -153,7 +153,7 @@ mod tests {
             col("city").in_list(vec![lit("oslo")], true),
             col("city").eq(lit("oslo")).or(col("other").eq(lit(1))),
             col("day").eq(lit("no date")),
-            // True of NULL.
+            // This condition is true for a NULL city.
             Expr::BinaryExpr(BinaryExpr::new(Box::new(col("city")), Operator::IsDistinctFrom, Box::new(lit("oslo")))),
         ] {
             assert_eq!(read(condition.clone()), None, "{condition}");

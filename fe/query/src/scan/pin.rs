@@ -1,5 +1,5 @@
-//! What one statement sees: the tables it names, each at the version that was visible at one moment, and where their
-//! replicas are. Made at a single look at the replicated state, so that all tables of a statement belong together.
+//! Pins a statement's tables at their visible versions, with their replica locations. All tables come from one view of
+//! the replicated state, so they are consistent with each other.
 
 use super::buckets::Buckets;
 use crate::granted::{Granted, granted};
@@ -18,30 +18,29 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Databases that every MySQL server has. Clients look there for tables that newer ones have, and go on without those.
+/// Databases that every MySQL server has. Clients probe them for tables of newer versions and tolerate their absence.
 const MYSQL_DATABASES: [&str; 3] = ["mysql", "performance_schema", "sys"];
 
 /// A table as a statement sees it.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PinnedTable {
-    /// The table with the versions visible then.
+    /// The table, with the versions that were visible when it was pinned.
     pub(crate) table: Arc<Table>,
     /// "host:port" of every backend that holds replicas of it.
     pub(crate) addresses: Arc<BTreeMap<BackendId, String>>,
     /// Whether its rows may be read; otherwise it is only listed.
     pub(crate) readable: bool,
-    /// The partitions that the statement names, when it names some.
+    /// The partitions of the statement's PARTITION clause, if it has one.
     only: Option<BTreeSet<PartitionId>>,
     /// Only the rows loaded after this version are read; 0 for all.
     pub(crate) after_version: u64,
 }
 
-/// A tablet to read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TabletRead {
     pub(crate) tablet: TabletId,
     pub(crate) version: u64,
-    /// Where, best first.
+    /// The backends with a replica, best first.
     pub(crate) replicas: Vec<BackendId>,
 }
 
@@ -53,7 +52,7 @@ pub(crate) struct Pinned {
     pub(crate) views: Vec<(String, View)>,
     /// Names of the columns of views that the statement reads.
     pub(crate) view_columns: Vec<String>,
-    /// What accounts hold: one's own, with ADMIN everybody's; only for statements about the catalog.
+    /// The user's own grants, or all accounts' with ADMIN. Only for statements about the catalog.
     #[serde(with = "grants")]
     pub(crate) grants: Vec<Granted>,
     /// Open connections, as rows of `information_schema.processlist`.
@@ -76,8 +75,8 @@ mod grants {
 }
 
 impl Pinned {
-    /// Pin the tables named; a name without a database is of `current`. `parts` tells which names stand for some partitions
-    /// of a table. Fails on the first that `who` may not read, or that does not exist.
+    /// Pins the named tables; unqualified names resolve in `current`. `parts` maps the synthetic names of PARTITION
+    /// clauses. Fails on the first table that does not exist or that `who` may not read.
     pub(crate) fn named(
         state: &State,
         names: &[ObjectName],
@@ -95,7 +94,7 @@ impl Pinned {
         Ok(pinned)
     }
 
-    /// Pin tables, whoever asks. Views are passed over: what they read is pinned for itself.
+    /// Pins tables without a privilege check. Views are skipped, because their tables are pinned separately.
     pub(crate) fn add(
         &mut self,
         state: &State,
@@ -132,7 +131,8 @@ impl Pinned {
         Ok(())
     }
 
-    /// Everything that `who` sees, for statements about the catalog itself; those it names besides must be readable.
+    /// Pins everything that `who` sees, for statements about the catalog. Tables named in the statement must be
+    /// readable.
     pub(crate) fn everything(
         state: &State,
         names: &[ObjectName],
@@ -162,7 +162,7 @@ impl Pinned {
     }
 }
 
-/// The table that a name means, which may stand for some partitions of it.
+/// Resolves the synthetic name of a PARTITION clause to its table. Other names are unchanged.
 fn real(name: &ObjectName, parts: &BTreeMap<String, Part>) -> ObjectName {
     let table = parts.get(&name.name).map_or(&name.name, |part| &part.table);
     ObjectName { database: name.database.clone(), name: table.clone() }
@@ -182,7 +182,7 @@ fn may_read(rights: &Rights<'_>, name: &ObjectName, (current, who): (Option<&str
         Some(database) if !rights.holds_on_table(Privilege::Select, database, &name.name) => {
             Err(table_denied("SELECT", &who.name(), &name.name))
         }
-        // Without a database it is not found.
+        // Without a database, the lookup fails later.
         _ => Ok(()),
     }
 }
@@ -224,7 +224,7 @@ impl PinnedTable {
         self.only.as_ref().is_none_or(|only| only.contains(&partition.id))
     }
 
-    /// The tablets that hold rows, of the partitions that `wanted` accepts and in these buckets.
+    /// The non-empty tablets in `buckets` of the partitions that `wanted` accepts.
     pub(crate) fn reads(&self, wanted: impl Fn(&Partition) -> bool, buckets: &Buckets) -> Vec<TabletRead> {
         let partitions = self.table.partitions.values();
         let partitions = partitions.filter(|part| {

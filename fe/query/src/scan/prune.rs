@@ -1,10 +1,9 @@
-//! Which partitions a query can leave out, decided from its WHERE clause alone. Pure.
+//! Partition pruning, based only on the WHERE clause. No I/O.
 //!
-//! Each condition that compares a partition column with literals (`=`, `<`, `<=`, `>`, `>=`, BETWEEN, IN, IS NULL, and AND
-//! and OR of these) allows that column some closed ranges of numbers; every partition key is a number
-//! ([`coffer_table::Scalar::order`]). A partition is left out when none of its keys can lie in the allowed ranges. The
-//! answer errs on the side of reading: a condition that is not understood allows everything, and the query filters the
-//! rows again anyway. Partitions of LIST tables are told by [`super::lists`].
+//! Every partition key is a number ([`coffer_table::Scalar::order`]). A condition that compares a partition column with
+//! literals (`=`, `<`, `<=`, `>`, `>=`, BETWEEN, IN, IS NULL, and AND and OR of these) restricts it to some closed
+//! ranges, and a partition is skipped if none of its keys can lie in them. Pruning is conservative: an unrecognized
+//! condition allows everything, and the query filters the rows again anyway. [`super::lists`] handles LIST partitions.
 
 use super::key_columns::{KeyColumn, column_of, number_of};
 use super::lists::Test;
@@ -12,9 +11,9 @@ use coffer_table::{Bound, KeyRange};
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::{Between, BinaryExpr, Expr, Operator};
 
-/// More ranges than this per column are not followed; the condition then allows everything.
+/// Maximum ranges per column. A condition with more allows everything.
 const MAX_RANGES: usize = 1_024;
-/// What NULL keys count as: they sort below every value.
+/// Key number of NULL, which sorts below every value.
 const NULL_KEY: i128 = i128::MIN;
 
 /// A closed range of key numbers.
@@ -30,12 +29,12 @@ const ALL: Span = Span { low: i128::MIN, high: i128::MAX };
 #[derive(Debug)]
 pub(crate) struct Allowed {
     columns: Vec<Vec<Span>>,
-    /// The same conditions, for keys of lists.
+    /// The conditions as tests on LIST partition keys.
     tests: Vec<Test>,
 }
 
 impl Allowed {
-    /// From the conditions of a scan, all of which hold.
+    /// Derives the ranges from a scan's ANDed conditions.
     pub(crate) fn new(columns: &[KeyColumn<'_>], conditions: &[Expr]) -> Allowed {
         let tests = conditions.iter().filter_map(|condition| Test::new(columns, condition)).collect();
         let mut allowed = Allowed { columns: vec![vec![ALL]; columns.len()], tests };
@@ -69,7 +68,7 @@ impl Allowed {
     }
 }
 
-/// Whether a condition says something about a partition column.
+/// Whether a condition constrains a partition column.
 pub(crate) fn is_useful(columns: &[KeyColumn<'_>], condition: &Expr) -> bool {
     understand(columns, condition).is_some()
 }
@@ -165,7 +164,7 @@ mod tests {
         KeyRange::new(bound(lower), bound(upper))
     }
 
-    /// Which of [min, 10), [10, 20), [20, max) are read.
+    /// The indexes of the partitions [min, 10), [10, 20), [20, max) that `condition` reads.
     fn read(condition: Expr) -> Vec<usize> {
         let mut partitions = [ints(0, 10), ints(10, 20), ints(20, 0)];
         partitions[0].lower = vec![Bound::Min];

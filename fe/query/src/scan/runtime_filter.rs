@@ -1,9 +1,9 @@
-//! What a join knows before it reads its second side: the keys of the first. They go to the backends with the scans of the
-//! second side, so that rows without a partner are left out where they lie.
+//! Runtime join filters. The keys of a join's build side are sent with the scans of its probe side, so that backends
+//! drop rows without a match.
 //!
-//! The engine tells scans the least and the greatest key, through a filter that it fills in when the first side is read
-//! ([`Hint`]). The keys themselves are noted here, by an operator between the join and its first side ([`KeysExec`]), as
-//! hashes of numbers; other types, and sets that are too large, are left to the join.
+//! DataFusion gives scans the minimum and maximum key through a dynamic filter, which it fills once the build side is
+//! read ([`Hint`]). The keys themselves are collected as hashes by [`KeysExec`], between the join and its build side.
+//! Non-numeric keys and oversized sets are left to the join.
 
 use super::conditions::implied;
 use coffer_proto::scan::{KeySketch, key_hash};
@@ -26,10 +26,10 @@ use futures::StreamExt;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Keys of one join that are noted; two bytes of each go with every request.
+/// Maximum keys collected per join. Each adds two bytes to every scan request.
 const MAX_KEYS: usize = 1 << 20;
 
-/// The keys of the first side of a join.
+/// The keys of a join's build side.
 #[derive(Debug)]
 pub(crate) struct Keys {
     noted: Mutex<Noted>,
@@ -37,11 +37,11 @@ pub(crate) struct Keys {
 
 #[derive(Debug)]
 struct Noted {
-    /// Parts of the side that are not read to their end.
+    /// Build side partitions that are not fully read yet.
     parts: usize,
-    /// Of each column; `None`: too many, or not numbers.
+    /// Key hashes per column; `None` if there are too many or they are not numbers.
     hashes: Vec<Option<Vec<u64>>>,
-    /// What was made of them when all parts were read.
+    /// Sketches of the hashes, built once all partitions are read.
     sketches: Option<Vec<Option<bytes::Bytes>>>,
 }
 
@@ -52,7 +52,6 @@ impl Keys {
     }
 
     fn lock(&self) -> MutexGuard<'_, Noted> {
-        // Nothing panics while it holds the lock.
         self.noted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -90,7 +89,7 @@ impl Keys {
     }
 }
 
-/// Hashes of the numbers of a column, without NULL, which equals nothing. None for other types.
+/// Hashes of a numeric column, without NULLs, which never match. `None` for other types.
 fn hashes(column: &ArrayRef) -> Option<Vec<u64>> {
     fn of<T: ArrowPrimitiveType<Native: Into<i128>>>(column: &ArrayRef) -> Option<Vec<u64>> {
         Some(column.as_primitive::<T>().iter().flatten().map(|value| key_hash(value.into())).collect())
@@ -107,16 +106,16 @@ fn hashes(column: &ArrayRef) -> Option<Vec<u64>> {
     }
 }
 
-/// What an operator above a scan finds out, while the statement runs, about rows that it has no use for.
+/// A dynamic filter from an operator above the scan, which identifies unneeded rows during execution.
 #[derive(Debug, Clone)]
 pub(crate) struct Hint {
     pub(crate) filter: Arc<dyn PhysicalExpr>,
-    /// When it is a join: the values of the columns that the filter is about.
+    /// For a join, its build side keys for the filter's columns.
     pub(crate) keys: Option<Arc<Keys>>,
 }
 
 impl Hint {
-    /// What is known by now.
+    /// The scan conditions that are known so far.
     pub(crate) fn now(&self, schema: &Schema) -> Vec<ScanCondition> {
         let filter = self.filter.as_ref().downcast_ref::<DynamicFilterPhysicalExpr>();
         let current = filter.and_then(|filter| filter.current().ok());
@@ -130,7 +129,7 @@ impl Hint {
     }
 }
 
-/// Passes on what the first side of a join gives, and notes the keys.
+/// Passes a join's build side through and collects its keys.
 #[derive(Debug)]
 pub(crate) struct KeysExec {
     input: Arc<dyn ExecutionPlan>,
@@ -216,7 +215,7 @@ impl ExecutionPlan for KeysExec {
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, noted.chain(end))))
     }
 
-    /// A plan that runs again, in a recursive query, runs without: these are the keys of the first time.
+    /// Removes this operator when a recursive query reruns the plan, because its keys are from the first iteration.
     fn reset_state(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
         Ok(Arc::clone(&self.input))
     }

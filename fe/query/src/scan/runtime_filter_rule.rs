@@ -1,4 +1,4 @@
-//! The last rule of a plan: a hash join whose second side is scanned here sends its keys ahead (see [`super::runtime_filter`]).
+//! The last optimizer rule: makes hash joins send their keys to probe side scans (see [`super::runtime_filter`]).
 
 use super::exec::ScanExec;
 use super::runtime_filter::{Keys, KeysExec};
@@ -11,7 +11,7 @@ use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use std::sync::Arc;
 
-/// Runs after the engine's own rules, which connect joins and scans.
+/// Runs after DataFusion's own rules, which connect joins and scans.
 #[derive(Debug)]
 pub(crate) struct SendKeys;
 

@@ -20,10 +20,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Channels kept; more backends than any cluster has, so it is only reached when addresses keep changing.
+/// Maximum cached channels. It exceeds the backend limit, so it is reached only if addresses keep changing.
 const MAX_CHANNELS: usize = 2 * coffer_fe_meta::limits::MAX_BACKENDS;
 
-/// Batches of a scan as they come.
 pub(crate) type Batches = BoxStream<'static, Result<RecordBatch>>;
 
 /// A replica, as last reported.
@@ -36,13 +35,13 @@ pub(crate) struct Reported {
 /// Reads tablets.
 #[async_trait]
 pub(crate) trait Source: fmt::Debug + Send + Sync {
-    /// Whether a backend is worth asking first.
+    /// Whether a backend is alive, and so should be tried first.
     fn alive(&self, backend: BackendId) -> bool;
 
-    /// What a backend last reported about a tablet; it may be ahead of that by now.
+    /// A backend's last report about a tablet, which may be out of date.
     fn reported(&self, tablet: TabletId, backend: BackendId) -> Option<Reported>;
 
-    /// What the backend at this address knows of tablets without reading them.
+    /// Fetches tablet statistics from the backend at `address`, without scanning rows.
     async fn facts(&self, address: &str, ticket: ScanTicket) -> Result<ScanFacts>;
 
     /// Start reading from the backend at this address.
@@ -122,7 +121,7 @@ impl Health for Relayed {
     }
 }
 
-/// The backends of the cluster.
+/// A [`Source`] that reads from backends over Arrow Flight.
 pub(crate) struct Flight {
     health: Arc<dyn Health>,
     channels: Channels,

@@ -1,8 +1,8 @@
-//! What is known of tables before they are read: how many rows the tablets have, and the least and greatest values of
-//! columns. Backends tell it from the ends of their files; a tablet at a version never changes, so it is asked once.
+//! Tablet statistics for planning: row counts and each column's minimum and maximum. Backends read them from file
+//! footers. They are cached, because a tablet at a version never changes.
 //!
-//! The engine chooses with it which side of a join is read first, and answers count, min and max from it where it is exact.
-//! A backend that does not answer soon costs only that.
+//! DataFusion uses them to choose a join's build side, and answers count, min and max from them when they are exact. If
+//! a backend is slow to reply, the query only loses these optimizations.
 
 use super::conditions::scalar_of;
 use super::pin::{PinnedTable, TabletRead};
@@ -17,17 +17,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Tablets of one scan that are asked for; tables with more are planned with what backends report anyway.
+/// Maximum tablets per scan to fetch statistics for. Larger scans are planned from the regular tablet reports.
 const MAX_TABLETS: usize = 512;
-/// Tablets that are remembered; a few kilobytes each.
+/// Maximum cached tablets, at a few kilobytes each.
 const MAX_KNOWN: usize = 8_192;
-/// Time given to backends.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// A tablet at a version, and how often ALTER TABLE had changed the columns.
+/// Tablet id, version and number of ALTER TABLE column changes.
 type Place = (TabletId, u64, u32);
 
-/// What was asked before.
+/// Cache of tablet statistics.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     tablets: Mutex<HashMap<Place, Arc<TabletFacts>>>,
@@ -35,18 +34,17 @@ pub(crate) struct Known {
 
 impl Known {
     fn lock(&self) -> MutexGuard<'_, HashMap<Place, Arc<TabletFacts>>> {
-        // Nothing panics while it holds the lock.
         self.tablets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The facts of these tablets, whose first replicas are the best; none when some are not to be had.
+    /// Statistics of these tablets, fetched from each one's first replica. `None` if any are unavailable.
     pub(crate) async fn of(
         &self,
         source: &Arc<dyn Source>,
         table: &PinnedTable,
         tablets: &[&TabletRead],
     ) -> Option<Vec<Arc<TabletFacts>>> {
-        // Facts describe all the versions of a tablet.
+        // Statistics cover all versions of a tablet, so they do not apply to a version range.
         if tablets.len() > MAX_TABLETS || table.after_version > 0 {
             return None;
         }
@@ -62,7 +60,7 @@ impl Known {
         }
         let asked = missing.into_iter().map(|(backend, places)| ask(source, table, backend, places));
         let new: Vec<_> = join_all(asked).await.into_iter().flatten().flatten().collect();
-        // Where files were not compared with their checksums yet, the next statement may hear more.
+        // Do not cache statistics of files whose checksums are not verified yet; a later request may return more.
         let last = |facts: &TabletFacts| facts.columns_exact || !facts.rows_exact;
         let mut known = self.lock();
         if known.len() > MAX_KNOWN {
@@ -83,7 +81,7 @@ async fn ask(
 ) -> Option<Vec<(Place, Arc<TabletFacts>)>> {
     let wanted = places.iter().map(|(tablet, version, _)| TabletVersion { tablet_id: tablet.0, version: *version });
     let schema = &table.table.schema;
-    // What files tell of their columns is not about those that ALTER TABLE made of them: only rows are counted then.
+    // After ALTER TABLE changed the columns, the files' column statistics no longer apply, so request only row counts.
     let told = schema.columns.iter().filter(|_| !schema.past.is_in_files());
     let ticket = ScanTicket {
         table_id: table.table.id.0,
@@ -93,13 +91,13 @@ async fn ask(
     };
     let answer = tokio::time::timeout(PATIENCE, source.facts(table.addresses.get(&backend)?, ticket));
     let tablets = answer.await.ok()?.ok()?.tablets;
-    // The answer is in the order of the question.
+    // The reply must list the tablets in request order.
     let fits =
         places.len() == tablets.len() && places.iter().zip(&tablets).all(|(place, facts)| place.0.0 == facts.tablet_id);
     fits.then(|| places.into_iter().zip(tablets.into_iter().map(Arc::new)).collect())
 }
 
-/// What the engine plans with.
+/// Combines tablet statistics into DataFusion statistics.
 pub(crate) fn statistics(schema: &SchemaRef, tablets: &[Arc<TabletFacts>]) -> Statistics {
     let full: Vec<&Arc<TabletFacts>> = tablets.iter().filter(|tablet| tablet.rows > 0).collect();
     let exact = full.iter().all(|tablet| tablet.columns_exact);

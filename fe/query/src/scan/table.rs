@@ -1,4 +1,5 @@
-//! A pinned table as the engine sees it: which conditions and columns a scan takes over, and which tablets it reads.
+//! DataFusion's table provider for a pinned table: pushes down conditions and projections, and selects the tablets to
+//! read.
 
 use super::assign::{Standing, assign};
 use super::buckets::Buckets;
@@ -31,14 +32,13 @@ use std::sync::Arc;
 
 type Conditions = Vec<Arc<dyn PhysicalExpr>>;
 
-/// A table.
 #[derive(Debug)]
 pub(crate) struct CofferTable {
     pinned: PinnedTable,
     schema: SchemaRef,
     source: Arc<dyn Source>,
     known: Arc<Known>,
-    /// For all scans of the statement.
+    /// Unreachable backends, shared by the statement's scans of this table.
     away: Away,
 }
 
@@ -51,18 +51,18 @@ impl CofferTable {
         &self.pinned.table.schema
     }
 
-    /// Whether ALTER TABLE changed the columns since files were written: backends have to be told what they are now.
+    /// Whether ALTER TABLE changed the columns after files were written, so that backends need the current schema.
     fn is_changed(&self) -> bool {
         self.pinned.table.schema.past.is_in_files()
     }
 
-    /// Whether backends apply this.
+    /// Whether backends can evaluate `filter` exactly.
     fn is_exact(&self, filter: &Arc<dyn PhysicalExpr>) -> bool {
         exact(filter, &self.schema).is_some()
     }
 
-    /// The conditions that backends apply, and those that nobody does: the engine may put a condition that backends know in
-    /// another form after it was told so. What is useful for leaving out partitions it applies itself.
+    /// Splits filters into those that backends apply and those that the scan must apply here, because DataFusion may
+    /// rewrite a filter after it was accepted as exact. Pruning-only filters are omitted; DataFusion reapplies them.
     fn pushed(&self, filters: &[Expr]) -> Result<(Conditions, Conditions)> {
         let schema = DFSchema::try_from(Arc::clone(&self.schema))?;
         let columns = key_columns(&self.pinned.table);
@@ -78,14 +78,14 @@ impl CofferTable {
         Ok((pushed, left))
     }
 
-    /// A scan of all rows.
+    /// The spec of an unfiltered scan.
     fn spec(&self, projection: Option<&Vec<usize>>) -> Result<ScanSpec> {
         Ok(ScanSpec {
             table: self.pinned.table.id,
             table_name: self.pinned.table.name.clone(),
             schema: project_schema(&self.schema, projection)?,
             changed: match self.is_changed() {
-                // A schema is plain data: it always becomes JSON.
+                // A schema is plain data, so serializing it cannot fail.
                 true => serde_json::to_string(&self.pinned.table.schema).unwrap_or_default(),
                 false => String::new(),
             },
@@ -98,7 +98,7 @@ impl CofferTable {
         })
     }
 
-    /// What is known of the rows of these tablets that meet conditions.
+    /// Estimated statistics of the rows in `tablets` that satisfy `pushed`.
     async fn statistics(&self, tablets: &[&TabletRead], pushed: &[Arc<dyn PhysicalExpr>]) -> Result<Statistics> {
         let statistics = match self.known.of(&self.source, &self.pinned, tablets).await {
             Some(facts) => statistics(&self.schema, &facts),
@@ -108,7 +108,7 @@ impl CofferTable {
             }
         };
         let Some(condition) = conjunction_opt(pushed.iter().cloned()) else { return Ok(statistics) };
-        // The engine's own estimate of a filter, as if it stood above a scan of everything.
+        // Use DataFusion's estimate for a filter above a full scan.
         let facts = Facts { statistics, shown: String::new(), pushed: Vec::new() };
         let whole = ScanExec::new(Arc::clone(&self.source), self.spec(None)?, Vec::new(), facts);
         let filter = FilterExec::try_new(condition, Arc::new(whole))?;
@@ -125,7 +125,7 @@ impl CofferTable {
     }
 }
 
-/// The columns, with the digits of a second that their times were declared with.
+/// The Arrow schema, with each DATETIME's declared fractional digits in the field metadata.
 fn declared(schema: &coffer_table::Schema) -> SchemaRef {
     let arrow = schema.arrow();
     let fields = schema.columns.iter().zip(arrow.fields()).map(|(column, field)| match column.kind {

@@ -18,15 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// The size that messages aim for. Only a single row makes one more than twice as large.
+/// The target message size. A message exceeds twice this size only if it holds a single row.
 const TARGET_BYTES: usize = 1 << 20;
-/// How long rows wait for more rows.
+/// How long to wait for more rows before sending a small batch.
 const LINGER: Duration = Duration::from_millis(50);
 
 /// Turns a query's batches into messages.
 pub(super) struct Encoder {
     input: Fuse<Batches>,
-    /// Batches to send, the next one last.
+    /// Batches to send, in reverse order.
     pending: Vec<RecordBatch>,
 }
 
@@ -94,7 +94,7 @@ fn estimated_bytes(batch: &RecordBatch) -> usize {
     batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or(0)).sum()
 }
 
-/// The batch without encodings in which rows share bytes: a small message of those could expand to gigabytes of rows.
+/// Expands encodings in which rows share bytes, because a small message of those could decode to gigabytes of rows.
 fn expanded(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
     let fields: Fields = batch.schema_ref().fields().iter().map(plain_field).collect();
     let columns = batch.columns().iter().zip(&fields).map(|(column, field)| cast(column, field.data_type()));
@@ -122,7 +122,7 @@ fn plain_type(kind: &DataType) -> DataType {
     }
 }
 
-/// One batch with its schema.
+/// Encodes one batch with its schema as Arrow IPC.
 pub(super) fn encode(batch: &RecordBatch) -> Result<Vec<u8>> {
     let mut writer = StreamWriter::try_new(Vec::new(), batch.schema_ref()).map_err(failed)?;
     writer.write(batch).and_then(|()| writer.into_inner()).map_err(failed)

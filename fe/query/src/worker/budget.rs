@@ -3,7 +3,7 @@
 use crate::memory::spill_threshold;
 use coffer_fe_meta::limits::QUERY_WORKER_BASE_BYTES;
 
-/// What a worker with this much memory counts against the limit.
+/// The part of a worker's memory that counts against the limit.
 pub(super) fn charged(memory: usize) -> usize {
     memory.saturating_sub(QUERY_WORKER_BASE_BYTES)
 }

@@ -1,6 +1,7 @@
 //! Runs a statement in a worker: answers its catalog lookups, limits its planning time and receives its rows.
 //!
-//! Dropping a future or stream of this file ends the worker. That is how KILL, timeouts and disconnects stop the work.
+//! Dropping a future or stream from this module ends the worker. That is how KILL, timeouts and disconnects stop the
+//! work.
 
 use super::batches;
 use super::credentials::Credentials;
@@ -47,7 +48,7 @@ impl Workers {
 
     pub(crate) async fn prepare(&self, request: Request, snapshot: Arc<Snapshot>) -> Result<QueryStream> {
         let mut stream = self.stream(Action::Prepare, request, snapshot).await?;
-        // Only a worker whose result was read to the end is reused.
+        // Read the result to its end, so that the worker can be reused.
         stream.batches.try_next().await?;
         Ok(stream)
     }
@@ -66,7 +67,7 @@ impl Workers {
         Ok(QueryStream::new(schema, Some(names), rows(lease)))
     }
 
-    /// Give a statement to a worker and wait for the outcome of planning.
+    /// Sends a statement to a worker and waits for the outcome of planning.
     async fn plan(&self, action: Action, request: Request, snapshot: Arc<Snapshot>) -> Result<(Lease, Reply)> {
         let mut lease = self.pool.lease().await?;
         lease.worker.send(&protocol::encode(&Command::Run(action, request))?).await?;
@@ -90,7 +91,7 @@ impl Workers {
                 other => return Ok(other),
             };
             let (snapshot, health) = (Arc::clone(&snapshot), Arc::clone(&self.health));
-            // A table may have hundreds of thousands of tablets.
+            // Use a blocking thread, because a table may have hundreds of thousands of tablets.
             let answer = tokio::task::spawn_blocking(move || {
                 let resolved = snapshot.resolve(lookup).map(|pinned| {
                     let reports = Reports::about(&pinned, health.as_ref());
@@ -103,7 +104,7 @@ impl Workers {
     }
 }
 
-/// Completes when planning has used up its time. CPU time is counted so that a busy machine refuses nothing more.
+/// Completes when planning exceeds its limit. It counts CPU time, so that a busy machine does not reject more queries.
 async fn planning_limit(process: &Process) -> Error {
     let allowed = process.cpu_time() + MAX_PLANNING_CPU;
     loop {
@@ -117,7 +118,7 @@ async fn planning_limit(process: &Process) -> Error {
     }
 }
 
-/// The rows of a planned statement. They are read one batch ahead, so that a short result frees its worker even when the
+/// Streams a planned statement's rows. Reads one batch ahead, so that a short result frees its worker even if the
 /// client leaves it in a cursor.
 fn rows(lease: Lease) -> Batches {
     let (sender, receiver) = mpsc::channel(1);

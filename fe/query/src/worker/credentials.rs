@@ -38,7 +38,7 @@ impl Credentials {
         })
     }
 
-    /// Use them for all calls of this process. The loaders take paths, so they get in-memory files.
+    /// Installs the credentials for all calls of this process. The loaders take paths, so they get in-memory files.
     pub(super) fn install(self) -> Result<()> {
         let mut open = Vec::new();
         let mut path = |contents: Vec<u8>| -> io::Result<PathBuf> {

@@ -12,25 +12,24 @@ use tokio::time::{sleep, timeout};
 
 /// How often memory is measured while statements run.
 const MEASURE_EVERY: Duration = Duration::from_millis(20);
-/// An unused worker is stopped after one to two such periods.
+/// An idle worker is stopped after one to two times this interval.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// A worker that still computes this long after its statement ended is killed.
+/// A worker that is still busy this long after its statement ended is killed.
 const READY_WITHIN: Duration = Duration::from_secs(1);
 
-/// See the module.
 pub(super) struct Pool {
     setup: Setup,
     slots: Arc<Semaphore>,
     /// Workers start one at a time, so that a burst of short queries shares a few of them.
     starting: tokio::sync::Mutex<()>,
-    /// With the time since when; the most recently used one last.
+    /// Idle workers and when each became idle, most recently used last.
     idle: Mutex<Vec<(Worker, Instant)>>,
     processes: Mutex<Vec<Arc<Process>>>,
     /// Wakes the supervisor.
     leased: Arc<Notify>,
 }
 
-/// A worker that runs a statement. Dropping the lease without [`Lease::release`] ends the process, and so the statement.
+/// A worker leased for one statement. Dropping the lease without [`Lease::release`] kills the process.
 pub(super) struct Lease {
     pub(super) worker: Worker,
     pool: Arc<Pool>,
@@ -83,7 +82,7 @@ impl Pool {
         Ok(worker)
     }
 
-    /// Enforce the memory limit and stop unused workers. Returns whether any statement runs.
+    /// Enforces the memory limit and stops idle workers. Returns whether any statement is running.
     fn inspect(&self) -> bool {
         lock(&self.idle).retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
         let mut processes = lock(&self.processes);
@@ -104,7 +103,7 @@ impl Pool {
 }
 
 impl Lease {
-    /// The statement has ended. The worker is reused unless it still computes or its allocator has kept memory.
+    /// Ends the lease. The worker is reused unless it is still busy or its allocator has retained memory.
     pub(super) fn release(self) {
         let Lease { mut worker, pool, slot } = self;
         tokio::spawn(async move {
@@ -120,7 +119,6 @@ impl Lease {
 async fn supervise(pool: Weak<Pool>, leased: Arc<Notify>) {
     while let Some(busy) = pool.upgrade().map(|pool| pool.inspect()) {
         if !busy {
-            // Either outcome calls for an inspection.
             let _ = timeout(IDLE_TIMEOUT, leased.notified()).await;
         }
         sleep(MEASURE_EVERY).await;

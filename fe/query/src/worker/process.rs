@@ -19,25 +19,24 @@ const EXIT_WITHIN: Duration = Duration::from_millis(200);
 /// Longer lines of a worker's standard error are logged in pieces.
 const LOG_LINE_BYTES: u64 = 4 << 10;
 
-/// The state of a worker that its supervisor shares.
+/// Worker state that is shared with the supervisor.
 pub(super) struct Process {
     pid: u32,
     /// `query_memory_mb` in bytes.
     memory_limit: usize,
-    /// The part of its operator pool that it should leave to other workers.
+    /// Bytes of its operator pool that the worker should leave to other workers.
     pub(super) withheld: watch::Sender<usize>,
     cause: OnceLock<Error>,
     ended: CancellationToken,
 }
 
 impl Process {
-    /// Kill it. Its statement fails with the first cause given.
+    /// Kills the worker. Its statement fails with the first cause given.
     fn end(&self, cause: Error) {
         self.cause.get_or_init(|| cause);
         self.ended.cancel();
     }
 
-    /// Kill it for exceeding the memory limit.
     pub(super) fn out_of_memory(&self) {
         self.end(Error::limit(format!(
             "the query needs too much memory: running queries exceeded the limit query_memory_mb = {} and this was the \
@@ -50,14 +49,14 @@ impl Process {
         self.ended.is_cancelled()
     }
 
-    /// Its heap and stacks, resident or swapped, in bytes; 0 once it is gone.
+    /// The worker's heap and stacks, resident or swapped, in bytes; 0 once it has exited.
     pub(super) fn memory(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         let values = status.lines().filter_map(|line| line.strip_prefix("RssAnon:").or(line.strip_prefix("VmSwap:")));
         values.filter_map(|value| value.split_whitespace().next()?.parse::<usize>().ok()).sum::<usize>() << 10
     }
 
-    /// Its user and system time; 0 once it is gone.
+    /// The worker's user and system CPU time; 0 once it has exited.
     pub(super) fn cpu_time(&self) -> Duration {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
         // Fields 14 and 15 of proc_pid_stat(5). Field 2 is the name in parentheses.
@@ -66,7 +65,7 @@ impl Process {
         Duration::from_millis(ticks * 1_000 / rustix::param::clock_ticks_per_second())
     }
 
-    /// Replace a socket error by the reason why the worker is gone.
+    /// Replaces a socket error with the reason why the worker exited.
     async fn explain<T>(&self, result: Result<T>) -> Result<T> {
         match result {
             Err(error) if error.kind() != ErrorKind::Limit => {
@@ -162,7 +161,7 @@ async fn reap(mut child: Child, process: Arc<Process>, dropped: CancellationToke
         () = process.ended.cancelled() => {}
         () = overdue => {}
     }
-    // It may have exited already.
+    // The child may have exited already.
     let _ = child.start_kill();
     let status = child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string());
     process.end(Error::unavailable(format!(
@@ -176,8 +175,8 @@ async fn reap(mut child: Child, process: Arc<Process>, dropped: CancellationToke
     }
 }
 
-/// Log the worker's standard error until it closes. A failed allocation and a stack overflow both end in SIGABRT, and only
-/// the message of Rust's runtime tells them apart.
+/// Logs the worker's stderr until it closes. A failed allocation and a stack overflow both end in SIGABRT, and only the
+/// Rust runtime's message tells them apart.
 async fn relay_log(stderr: Option<ChildStderr>, process: &Process) {
     let Some(mut stderr) = stderr.map(BufReader::new) else { return };
     let mut bytes = Vec::new();

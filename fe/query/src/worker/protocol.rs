@@ -33,7 +33,6 @@ pub(super) struct Setup {
     pub(super) spill_dir: PathBuf,
 }
 
-/// What to do with a statement.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum Action {
     Query,
@@ -41,7 +40,7 @@ pub(super) enum Action {
     Describe,
 }
 
-/// From the frontend.
+/// A message from the frontend to a worker.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Command {
     Run(Action, Request),
@@ -51,10 +50,10 @@ pub(super) enum Command {
     Withhold(usize),
 }
 
-/// From a worker. `Described`, `End` and `Failed` end a statement.
+/// A message from a worker to the frontend. `Described`, `End` and `Failed` end a statement.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// Nothing runs, and the worker can take a statement.
+    /// The worker is idle and can accept a statement.
     Ready,
     Lookup(Lookup),
     /// Planning is done; these are the column names. An empty batch with the schema follows.
@@ -66,7 +65,7 @@ pub(super) enum Reply {
     Failed(Failure),
 }
 
-/// An [`Error`] in a message.
+/// A serializable [`Error`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct Failure {
     kind: String,

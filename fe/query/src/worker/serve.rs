@@ -41,13 +41,13 @@ pub fn run_worker(version: &'static str) -> Result<()> {
             ended = listen(input, sender, &executor) => ended,
             ended = serve(&frontend, &executor, version) => ended,
         };
-        // The frontend removes it too, but may be dead.
+        // The frontend also removes the spill directory, but it may have died.
         let _ = std::fs::remove_dir_all(&setup.spill_dir);
         ended
     })
 }
 
-/// Set the kernel's limits. They back up the frontend's measurements, so a system that forbids them still runs queries.
+/// Sets resource limits. They only back up the frontend's measurements, so failing to set them is not fatal.
 fn confine(memory_bytes: usize) {
     // RLIMIT_DATA counts untouched pages too: thread stacks and the spare capacity of buffers.
     let data = memory_bytes.saturating_mul(2).saturating_add(Lane::stack_bytes() + 2 * PLAN_STACK_BYTES);
@@ -108,7 +108,6 @@ async fn run(frontend: &Arc<Frontend>, executor: &Executor, action: Action, requ
     Ok(Reply::End)
 }
 
-/// The connection to the frontend.
 struct Frontend {
     output: Mutex<OwnedWriteHalf>,
     commands: Mutex<mpsc::Receiver<Command>>,

@@ -1,4 +1,4 @@
-//! The image byte by byte: golden bytes, a round trip, every flipped byte, every length.
+//! Byte-level tests of the image format: golden files, round trips, bit flips and truncation.
 
 use super::*;
 use coffer_fe_meta::apply::apply;
@@ -55,7 +55,7 @@ fn table(db: DbId, backend: BackendId) -> NewTable {
     }
 }
 
-/// A state with one of everything.
+/// A state with one object of every kind.
 fn sample() -> State {
     let mut state = State::default();
     apply(&mut state, &Command::Bootstrap { cluster_id: "c".to_owned() });
@@ -128,7 +128,7 @@ fn an_image_reads_back() {
     let bytes = image();
     assert_eq!(read_back(&bytes).unwrap(), (meta(), sample()));
     assert_eq!(read_meta(&bytes[..], Path::new("s")).unwrap(), meta());
-    // The same state, the same bytes: on every frontend.
+    // The encoding is deterministic, so every frontend writes the same bytes.
     assert_eq!(image(), bytes);
 }
 
@@ -158,7 +158,7 @@ fn the_recycle_bin_and_views_are_part_of_it() {
 
 #[test]
 fn images_of_version_2_are_read() {
-    // Written when the format was made. New fields of the state need defaults, so that this stays readable.
+    // The golden file dates from the introduction of the format. New state fields need defaults to keep it readable.
     let golden = include_bytes!("../golden/image-v2.bin");
     let (found, state) = read_back(golden).unwrap();
     assert_eq!(found, meta());
@@ -168,7 +168,7 @@ fn images_of_version_2_are_read() {
     assert_eq!((state.next_id, &state.backends, &state.brokers), (sample.next_id, &sample.backends, &sample.brokers));
 }
 
-/// The sample with what rules 5 add to the state: the earlier types of a SUM column.
+/// The sample plus the additions of feature version 5: the earlier types of a SUM column.
 fn sample_of_rules_5() -> State {
     let mut state = State { rules: feature_version::COLUMN_HISTORY, ..sample() };
     let table = state.databases.values_mut().flat_map(|database| database.tables.values_mut()).next().unwrap();
@@ -187,7 +187,8 @@ fn images_of_rules_5_are_read() {
     assert_eq!((state.rules, state.databases), (5, sample_of_rules_5().databases));
 }
 
-/// The sample with what rules 6 add: a backup history, a schedule and its running incremental backup.
+/// The sample plus the additions of feature version 6: a backup history, and a schedule with a running incremental
+/// backup.
 fn sample_of_rules_6() -> State {
     let mut state = State { rules: feature_version::INCREMENTAL, ..sample() };
     let job = state.backups.values_mut().next().unwrap();
@@ -224,7 +225,8 @@ fn images_of_rules_6_are_read() {
     assert_eq!((state.schedules, state.backups), (sample.schedules, sample.backups));
 }
 
-/// The sample with what rules 7 add: a finished and a running verification, and a schedule's rotation.
+/// The sample plus the additions of feature version 7: a finished and a running verification, and a schedule's
+/// rotation.
 fn sample_of_rules_7() -> State {
     use coffer_fe_meta::catalog::verify::*;
     use coffer_fe_meta::command::VerifyChange;
@@ -262,7 +264,8 @@ fn images_of_rules_7_are_read() {
     assert_eq!((state.schedules, state.repository_health), (sample.schedules, sample.repository_health));
 }
 
-/// The sample with what rules 8 add: a standby with a copied and a pending label, a mirror restore, and copied accounts.
+/// The sample plus the additions of feature version 8: a standby with a copied and a pending label, a mirror restore,
+/// and copied accounts.
 fn sample_of_rules_8() -> State {
     use coffer_fe_meta::catalog::database::{STANDBY, STANDBY_OWNER};
     use coffer_fe_meta::catalog::job::{RestoreOptions, RestoredBytes, TransferPlan};
@@ -321,8 +324,8 @@ fn images_of_rules_8_are_read() {
     assert_eq!(read_back(golden).unwrap().1, sample_of_rules_8());
 }
 
-/// The sample with what rules 9 add: a table that CREATE TABLE AS SELECT is filling, with the new column types and
-/// reserved ids, an overwrite, and a Broker Load.
+/// The sample plus the additions of feature version 9: a table that CREATE TABLE AS SELECT is filling, with the new
+/// column types and reserved ids, an overwrite, and a Broker Load.
 fn sample_of_rules_9() -> State {
     use coffer_fe_meta::catalog::broker_load::BrokerLoadJob;
     use coffer_fe_meta::command::write::{Rewrite, Write};
@@ -370,7 +373,8 @@ fn images_of_rules_9_are_read() {
     assert_eq!(read_back(golden).unwrap().1, sample_of_rules_9());
 }
 
-/// The sample with what rules 10 add: a schedule's ledger, and a recovery epoch with a partition that rolled forward.
+/// The sample plus the additions of feature version 10: a schedule's ledger, and a recovery epoch with a partition that
+/// rolled forward.
 fn sample_of_rules_10() -> State {
     use coffer_fe_meta::command::{LedgerChange, RollForward, ScheduleChange, Settlement};
     let mut state = sample_of_rules_6();

@@ -1,8 +1,8 @@
-//! The files of the log: `<dir>/<number of the first batch, 16 hex digits>.log`, oldest first.
+//! The log's segment files: `<dir>/<number of the first batch, 16 hex digits>.log`.
 //!
-//! A new file comes into being whole (written, synced, renamed, directory synced); the one before it is synced first. Its
-//! first batch repeats the marks (vote, purged), so that older files can go as soon as no entry in them is needed.
-//! A crash leaves at most a `*.tmp`, removed at the next start, and a torn batch at the end of the newest file, cut then.
+//! A new segment is created atomically (write, fsync, rename, directory fsync) after the previous one is synced. Its
+//! first batch repeats the vote and the purge point, so older segments can be deleted once their entries are purged. A
+//! crash leaves at most a `*.tmp` file and a torn batch at the end of the newest segment; the next start removes both.
 
 use super::frame::{self, Batch, Damage, HEAD_BYTES, Head, Kind, MARK_BYTES};
 use super::index::Book;
@@ -18,14 +18,14 @@ use std::sync::Arc;
 const SUFFIX: &str = "log";
 const FIRST_BATCH: u64 = 1;
 
-/// One file, open for reading as long as anybody may need it.
+/// A segment file, kept open for reading while any record location refers to it.
 #[derive(Debug)]
 pub(crate) struct Segment {
     path: PathBuf,
     file: File,
 }
 
-/// Where a record is.
+/// The location of a record in a segment.
 #[derive(Debug, Clone)]
 pub(crate) struct Place {
     segment: Arc<Segment>,
@@ -34,7 +34,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    /// The payload, checked.
+    /// Reads the payload and verifies its checksum.
     pub(crate) fn read(&self) -> Result<Vec<u8>> {
         let mut bytes = vec![0; self.length];
         let path = &self.segment.path;
@@ -61,27 +61,27 @@ fn damaged(path: &Path, offset: u64, why: &str) -> Error {
     ))
 }
 
-/// The files, open for writing.
+/// The log's segments, open for writing.
 #[derive(Debug)]
 pub(super) struct Files {
     dir: PathBuf,
-    /// Older files with the last entry in each.
+    /// The older segments, each with the index of its last entry.
     older: VecDeque<(Arc<Segment>, u64)>,
     newest: Arc<Segment>,
     salt: u64,
-    /// Where the next batch goes.
+    /// Offset of the next batch in the newest segment.
     end: u64,
-    /// Up to where the newest file has zeros.
+    /// Offset up to which the newest segment is zero-filled.
     filled: u64,
-    /// The last entry in the newest file.
+    /// Index of the last entry in the newest segment.
     last_entry: u64,
     /// The number of the next batch.
     next: u64,
-    /// The next batch repeats the marks.
+    /// Whether the next batch must repeat the vote and the purge point.
     pub(super) fresh: bool,
 }
 
-/// Read all files; nothing is written, and a torn tail is passed over.
+/// Reads all segments without modifying them, ignoring a torn tail.
 pub(super) fn read(dir: &Path) -> Result<Book<Place>> {
     match dir.try_exists().context(|| format!("look at {}", dir.display()))? {
         true => load(dir, false).map(|(book, _)| book),
@@ -91,7 +91,7 @@ pub(super) fn read(dir: &Path) -> Result<Book<Place>> {
 
 type Loaded = (Book<Place>, Option<Files>);
 
-/// Read all files. With `cut`, a torn tail is removed.
+/// Reads all segments. With `cut`, truncates a torn tail.
 fn load(dir: &Path, cut: bool) -> Result<Loaded> {
     let mut book = Book::default();
     let mut files: Option<Files> = None;
@@ -136,7 +136,7 @@ fn load(dir: &Path, cut: bool) -> Result<Loaded> {
     Ok((book, files))
 }
 
-/// The files by age. With `clean`, what a crash left half-made is removed.
+/// Lists the segments, oldest first. With `clean`, removes temporary files left by a crash.
 fn list(dir: &Path, clean: bool) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir).context(|| format!("list {}", dir.display()))? {
@@ -172,7 +172,7 @@ fn cut_tail(file: &File, path: &Path, (end, length): (u64, usize)) -> Result<()>
 }
 
 impl Files {
-    /// Open a directory of files, or begin the first one.
+    /// Opens the segments in a directory, creating the first if there is none.
     pub(super) fn open(dir: &Path) -> Result<(Book<Place>, Files)> {
         match load(dir, true)? {
             (book, Some(files)) => Ok((book, files)),
@@ -200,13 +200,13 @@ impl Files {
         older
     }
 
-    /// Begin another file when the newest is long enough.
+    /// Starts a new segment once the newest has reached the target size.
     pub(super) fn rotate(&mut self) -> Result<()> {
         if self.end < limits::LOG_SEGMENT_BYTES {
             return Ok(());
         }
         let old = &self.newest;
-        // Without the zeros; with the last acknowledgement durable.
+        // Trim the zero fill and make the last acknowledgement durable.
         let closed = old.file.set_len(self.end).and_then(|()| old.file.sync_all());
         closed.map_err(|error| failed(&old.path, &error))?;
         let (newest, salt) = create(&self.dir, self.next)?;
@@ -216,7 +216,7 @@ impl Files {
         Ok(())
     }
 
-    /// Write a batch; durable when this returns. Returns where it begins. `last_entry`: the last entry in it.
+    /// Writes and syncs a batch, and returns its offset. `last_entry` is the index of its last entry.
     pub(super) fn write(&mut self, batch: Batch, last_entry: Option<u64>) -> Result<u64> {
         let start = self.end;
         let bytes = batch.seal(self.salt, self.next);
@@ -233,7 +233,7 @@ impl Files {
         Ok(start)
     }
 
-    /// Have zeros ahead of what is written: a sync of bytes that are overwritten costs no change of the file's length.
+    /// Zero-fills the segment ahead of the write position, so that an fsync need not update the file length.
     fn fill(&mut self, needed: u64) -> Result<()> {
         static PIECE: [u8; 64 << 10] = [0; 64 << 10];
         if needed <= self.filled {
@@ -249,12 +249,12 @@ impl Files {
         Ok(())
     }
 
-    /// The place of a record of a batch that was written at `start`.
+    /// The location of a record in a batch that was written at `start`.
     pub(super) fn place(&self, start: u64, (offset, length): (usize, usize)) -> Place {
         Place { segment: Arc::clone(&self.newest), offset: start + offset as u64, length }
     }
 
-    /// Remove the oldest files, as far as nothing in them is needed.
+    /// Deletes the oldest segments whose entries are all purged.
     pub(super) fn remove_up_to(&mut self, purged: u64) -> Result<()> {
         while let Some((segment, _)) = self.older.front().filter(|(_, last)| *last <= purged) {
             fsx::remove(&segment.path)?;

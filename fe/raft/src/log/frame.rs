@@ -1,4 +1,4 @@
-//! The bytes of the log: what is written, how it is read back, and what a crash may have left of it. Pure.
+//! The on-disk format of the log: encoding, decoding and torn write detection. No I/O.
 //!
 //! ```text
 //! file     head, then batch, acknowledgement, batch, acknowledgement ... then zeros
@@ -7,10 +7,11 @@
 //! batch    a mark and its body: records back to back
 //! record   kind (1) | length (4) | CRC32C of kind and payload (4) | payload
 //! ```
-//! All numbers are little-endian. A batch is what one fsync made durable. The acknowledgement of a batch is written after
-//! its fsync, and before anybody is told; so whatever follows a batch proves that the batch was durable. That tells a torn
-//! tail from damage: bytes that make no sense are a torn tail only when nothing behind them proves that they were durable.
-//! The salt keeps a file's marks from being taken for those of another.
+//!
+//! All numbers are little-endian. A batch is the data of one fsync. Its acknowledgement is written after the fsync and
+//! before any caller is notified, so any mark after a batch proves that the batch was durable. Invalid bytes are a torn
+//! tail if no such proof follows them, and corruption otherwise. The salt keeps marks of another file from being
+//! accepted.
 
 use coffer_fe_meta::error::{Error, Result};
 
@@ -18,13 +19,12 @@ pub(crate) const VERSION: u32 = 1;
 pub(crate) const HEAD_BYTES: usize = 32;
 pub(crate) const MARK_BYTES: usize = 24;
 pub(crate) const RECORD_HEAD_BYTES: usize = 9;
-/// Bytes of one record.
 const MAX_RECORD_BYTES: usize = 1 << 30;
 const MAGIC: &[u8; 8] = b"COFFERLG";
 const BATCH: &[u8; 4] = b"BTCH";
 const ACKNOWLEDGED: &[u8; 4] = b"ACKN";
 
-/// What a file says about itself.
+/// The header of a segment file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) salt: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Head {
     pub(crate) first: u64,
 }
 
-/// What a record is. The numbers are on disk.
+/// The record type. The discriminants are part of the file format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -40,9 +40,9 @@ pub(crate) enum Kind {
     Entry = 1,
     /// The vote, JSON.
     Vote = 2,
-    /// Entries from this index (8 bytes) on are void.
+    /// Discards the entries from this index (8 bytes) on.
     Truncate = 3,
-    /// JSON of the id of the last entry that is void because a snapshot holds it.
+    /// The id of the last entry discarded because a snapshot covers it, as JSON.
     Purge = 4,
     /// JSON of the id of an entry known to be committed.
     Committed = 5,
@@ -54,7 +54,7 @@ impl Kind {
     }
 }
 
-/// A record and where it is in its file.
+/// A record with its offset in the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Record<'a> {
     pub(crate) kind: Kind,
@@ -62,26 +62,25 @@ pub(crate) struct Record<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// What a file holds.
+/// The result of scanning a segment.
 #[derive(Debug)]
 pub(crate) struct Scanned<'a> {
     pub(crate) records: Vec<Record<'a>>,
-    /// Where the next batch goes.
+    /// Offset for the next batch.
     pub(crate) end: u64,
     /// The number of the next batch.
     pub(crate) next: u64,
-    /// Bytes behind the end are of a batch that was never acknowledged.
+    /// Whether bytes of an unacknowledged batch follow `end`.
     pub(crate) torn: bool,
 }
 
-/// A place in a file that is not what was written.
+/// The offset and description of corruption in a segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Damage {
     pub(crate) offset: u64,
     pub(crate) why: &'static str,
 }
 
-/// The first bytes of a file.
 pub(crate) fn head(head: Head) -> [u8; HEAD_BYTES] {
     let mut out = [0; HEAD_BYTES];
     out[..8].copy_from_slice(MAGIC);
@@ -93,7 +92,7 @@ pub(crate) fn head(head: Head) -> [u8; HEAD_BYTES] {
     out
 }
 
-/// Read the first bytes of a file.
+/// Decodes and verifies a segment header.
 pub(crate) fn read_head(bytes: &[u8], name: &str) -> Result<Head> {
     let broken = |why: &str| Error::corrupt(format!("metadata log {name} is damaged at byte 0: {why}"));
     let head = bytes.get(..HEAD_BYTES).ok_or_else(|| broken("it is shorter than its head"))?;
@@ -115,12 +114,12 @@ pub(crate) fn read_head(bytes: &[u8], name: &str) -> Result<Head> {
 /// Records that one fsync makes durable.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    /// A mark's room, then records.
+    /// Space for the mark, followed by the records.
     bytes: Vec<u8>,
 }
 
 impl Batch {
-    /// Add a record made of two parts; returns where in the batch it begins.
+    /// Appends a record whose payload is two concatenated slices. Returns its offset in the batch.
     pub(crate) fn add(&mut self, kind: Kind, payload: (&[u8], &[u8])) -> usize {
         if self.bytes.is_empty() {
             self.bytes.resize(MARK_BYTES, 0);
@@ -140,7 +139,7 @@ impl Batch {
         self.bytes.is_empty()
     }
 
-    /// The bytes to write.
+    /// Fills in the mark and returns the encoded batch.
     pub(crate) fn seal(mut self, salt: u64, number: u64) -> Vec<u8> {
         let body = self.bytes.get(MARK_BYTES..).unwrap_or_default();
         let mark = mark(BATCH, salt, (number, body));
@@ -149,7 +148,7 @@ impl Batch {
     }
 }
 
-/// What is written once a batch is durable.
+/// The mark that is written once a batch is durable.
 pub(crate) fn acknowledgement(salt: u64, number: u64) -> [u8; MARK_BYTES] {
     mark(ACKNOWLEDGED, salt, (number, &[]))
 }
@@ -187,11 +186,11 @@ fn read_mark(bytes: &[u8], salt: u64) -> Option<Mark> {
     })
 }
 
-/// Read a whole file. `last`: whether it is the newest, the only one that may end in a torn batch.
+/// Scans a segment. `last` is true for the newest one, which alone may end in a torn batch.
 pub(crate) fn scan(bytes: &[u8], head: Head, last: bool) -> std::result::Result<Scanned<'_>, Damage> {
     let mut scanned = Scanned { records: Vec::new(), end: HEAD_BYTES as u64, next: head.first, torn: false };
     let mut at = HEAD_BYTES;
-    // Whether the batch before has its acknowledgement.
+    // Whether the previous batch has its acknowledgement.
     let mut acknowledged = true;
     loop {
         let rest = bytes.get(at..).unwrap_or_default();
@@ -221,8 +220,8 @@ pub(crate) fn scan(bytes: &[u8], head: Head, last: bool) -> std::result::Result<
                 why: "a record that was already synced does not match its checksum",
             });
         }
-        // The last batch of an older file may lack its acknowledgement: a crash came between the two, the next start found
-        // the batch whole, and began another file. That nothing is missing here is what the name of that file tells.
+        // An older segment's last batch may lack its acknowledgement if a crash preceded it and the next start began a
+        // new segment. The new segment's name proves that no batch is missing.
         if !(last || empty) {
             return Err(Damage { offset: at as u64, why: "it is truncated, although a later log file exists" });
         }
@@ -231,7 +230,7 @@ pub(crate) fn scan(bytes: &[u8], head: Head, last: bool) -> std::result::Result<
     }
 }
 
-/// Whether anything behind a place that makes no sense proves that batch `expected`, which should be there, was durable.
+/// Whether a mark after invalid bytes proves that batch `expected` was durable.
 fn proven_durable(rest: &[u8], salt: u64, expected: u64) -> bool {
     let starts = (0..rest.len().saturating_sub(MARK_BYTES - 1)).filter(|at| matches!(rest[*at], b'A' | b'B'));
     starts
@@ -250,7 +249,7 @@ fn records<'a>(body: &'a [u8], base: usize, out: &mut Vec<Record<'a>>) -> std::r
     Ok(())
 }
 
-/// The record at the start of these bytes.
+/// Decodes the record at the start of `bytes`.
 pub(crate) fn read_record(bytes: &[u8]) -> std::result::Result<(Kind, &[u8]), &'static str> {
     let head = bytes.get(..RECORD_HEAD_BYTES).ok_or("a record is cut off")?;
     let length = u32_at(head, 1) as usize;
@@ -264,7 +263,7 @@ pub(crate) fn read_record(bytes: &[u8]) -> std::result::Result<(Kind, &[u8]), &'
     Ok((Kind::of(head[0]).ok_or("a record is of an unknown kind")?, payload))
 }
 
-/// The number in the first 8 bytes of a payload, and what follows.
+/// Splits a payload into its leading 8-byte number and the rest.
 pub(crate) fn numbered(payload: &[u8]) -> std::result::Result<(u64, &[u8]), &'static str> {
     let (number, rest) = payload.split_first_chunk::<8>().ok_or("a record is too short")?;
     Ok((u64::from_le_bytes(*number), rest))

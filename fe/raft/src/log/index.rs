@@ -1,5 +1,5 @@
-//! What the log holds at a moment, as its records one after the other make it. Pure; where an entry's bytes are is the
-//! caller's business (`P`).
+//! The in-memory index of the log, built by replaying its records. No I/O; `P` is the caller's type for an entry's
+//! location.
 
 use super::frame::{self, Kind};
 use crate::types::{Entry, LogId, Vote};
@@ -7,27 +7,27 @@ use coffer_fe_meta::limits;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The entries and marks of a log.
+/// A log's entries, vote, purge point and commit point.
 #[derive(Debug)]
 pub(crate) struct Book<P> {
     slots: BTreeMap<u64, Slot<P>>,
     pub(crate) vote: Option<Vote>,
-    /// The last entry that is gone because a snapshot holds it.
+    /// The last entry purged because a snapshot covers it.
     pub(crate) purged: Option<LogId>,
     /// An entry known to be committed; later ones may be as well.
     pub(crate) committed: Option<LogId>,
     /// Whether there ever was an entry, even if all were truncated since.
     pub(super) had_entries: bool,
-    /// Indexes of entries in memory, oldest first; some may be gone.
+    /// Indexes of the cached entries, oldest first. Some may already have been removed.
     cached: VecDeque<u64>,
     cached_bytes: usize,
 }
 
-/// One entry: in memory, at its place, or both.
+/// One entry: cached in memory, on disk, or both.
 #[derive(Debug, Clone)]
 pub(crate) struct Slot<P> {
     pub(crate) entry: Option<Arc<Entry>>,
-    /// `None`: not durable yet.
+    /// The location on disk; `None` until the entry is durable.
     pub(crate) place: Option<P>,
     pub(crate) bytes: usize,
 }
@@ -47,7 +47,7 @@ impl<P> Default for Book<P> {
 }
 
 impl<P: Clone> Book<P> {
-    /// Take in a record that was read back; `place` is where its payload is.
+    /// Applies a record read from disk. `place` is the location of its payload.
     pub(crate) fn replay(&mut self, kind: Kind, payload: &[u8], place: P) -> Result<(), &'static str> {
         match kind {
             Kind::Entry => {
@@ -63,14 +63,14 @@ impl<P: Clone> Book<P> {
         Ok(())
     }
 
-    /// What is wrong with the entries after a replay: they must be one run that begins behind what is purged.
+    /// Describes the first missing entry, if any. The entries must be contiguous from the purge point on.
     pub(crate) fn gap(&self) -> Option<String> {
         let first = self.purged.map_or(0, |purged| purged.index + 1);
         let (expected, index) = (first..).zip(self.slots.keys()).find(|(expected, index)| *index != expected)?;
         Some(format!("entry {expected} is missing, entry {index} is there"))
     }
 
-    /// An entry that is on its way to the disk.
+    /// Adds an entry that is not yet durable.
     pub(crate) fn append(&mut self, entry: Arc<Entry>, bytes: usize) {
         let index = entry.log_id.index;
         self.forget(index);
@@ -81,7 +81,7 @@ impl<P: Clone> Book<P> {
         self.trim();
     }
 
-    /// That entry is durable now, unless another one took its index meanwhile.
+    /// Records an entry's location once it is durable, unless another entry has replaced it.
     pub(crate) fn durable(&mut self, entry: &Arc<Entry>, place: P) {
         if let Some(slot) = self.slots.get_mut(&entry.log_id.index)
             && slot.entry.as_ref().is_some_and(|now| Arc::ptr_eq(now, entry))
@@ -91,14 +91,14 @@ impl<P: Clone> Book<P> {
         self.trim();
     }
 
-    /// Entries from this index on are void.
+    /// Discards the entries from index `from` on.
     pub(crate) fn truncate(&mut self, from: u64) {
         for slot in self.slots.split_off(&from).values() {
             self.cached_bytes -= slot.entry.as_ref().map_or(0, |_| slot.bytes);
         }
     }
 
-    /// Entries up to this one are void.
+    /// Discards the entries up to and including `to`.
     pub(crate) fn purge(&mut self, to: LogId) {
         let kept = self.slots.split_off(&(to.index + 1));
         for slot in std::mem::replace(&mut self.slots, kept).values() {
@@ -107,12 +107,12 @@ impl<P: Clone> Book<P> {
         self.purged = self.purged.max(Some(to));
     }
 
-    /// The entries of a range that are there, and their indexes.
+    /// The existing entries in a range, with their indexes.
     pub(crate) fn range(&self, from: u64, to: u64) -> Vec<(u64, Slot<P>)> {
         self.slots.range(from..to.max(from)).map(|(index, slot)| (*index, slot.clone())).collect()
     }
 
-    /// The end of the part of a range that takes no more than so many bytes; at least one entry.
+    /// The end of the longest prefix of a range that fits in `bytes`. The prefix has at least one entry.
     pub(crate) fn within(&self, from: u64, to: u64, bytes: usize) -> u64 {
         let mut left = bytes;
         for (index, slot) in self.slots.range(from..to.max(from)) {
@@ -124,7 +124,6 @@ impl<P: Clone> Book<P> {
         to
     }
 
-    /// The last entry.
     pub(crate) fn last(&self) -> Option<(u64, Slot<P>)> {
         self.slots.last_key_value().map(|(index, slot)| (*index, slot.clone()))
     }
@@ -135,7 +134,7 @@ impl<P: Clone> Book<P> {
         }
     }
 
-    /// Let the oldest entries go from memory; those not durable yet stay.
+    /// Evicts the oldest entries from the cache. Entries that are not yet durable stay.
     fn trim(&mut self) {
         while self.cached_bytes > limits::LOG_CACHE_BYTES {
             let Some(index) = self.cached.front().copied() else { return };
@@ -149,7 +148,7 @@ impl<P: Clone> Book<P> {
             }
             self.cached.pop_front();
         }
-        // Indexes of entries that were purged pile up otherwise.
+        // Drop the indexes of purged entries, which would otherwise accumulate.
         while self.cached.front().is_some_and(|index| self.purged.is_some_and(|purged| *index <= purged.index)) {
             self.cached.pop_front();
         }
@@ -208,7 +207,7 @@ mod tests {
         assert_eq!(in_memory(&book), [1, 2, 3]);
         all[..2].iter().for_each(|entry| book.durable(entry, 0));
         assert_eq!(in_memory(&book), [3]);
-        // Another entry took the index: the old one's place is not its place.
+        // An entry that replaces another at the same index must not get the old one's location.
         book.truncate(3);
         book.append(entry(3), 1);
         book.durable(&all[2], 0);

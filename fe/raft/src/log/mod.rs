@@ -1,11 +1,11 @@
-//! The Raft log and vote: append-only files of our own.
+//! The Raft log and vote, stored in append-only files.
 //!
-//! Every write goes through one thread, in order. What waits together becomes one batch and shares one fsync; each part is
-//! acknowledged only after it. Until then its entries are readable from memory.
+//! One thread does all writes, in order. Queued writes form one batch with one fsync and are acknowledged only after
+//! it. Until then their entries are readable from memory.
 //!
-//! A crash leaves a prefix of what was written, at least everything acknowledged (`frame.rs` tells how the two are told
-//! apart). Every record carries a checksum, verified whenever it is read; damage stops openraft, and the process, with the
-//! name of the file and the place in it.
+//! A crash leaves a prefix of the writes that includes everything acknowledged; `frame.rs` explains how a torn tail is
+//! distinguished from corruption. Every read verifies the record's checksum. Corruption stops openraft and the process
+//! with an error that names the file and offset.
 
 mod files;
 mod frame;
@@ -33,10 +33,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// Jobs that wait for the writer; openraft waits beyond.
+/// Capacity of the writer's queue. openraft blocks when it is full.
 const MAX_WAITING_JOBS: usize = 1_024;
 
-/// The log; clones share it.
+/// A handle to the log, shared by all clones.
 #[derive(Clone)]
 pub(super) struct LogStore {
     shared: Arc<Shared>,
@@ -49,18 +49,17 @@ struct Shared {
     dir: PathBuf,
     book: Mutex<Book<Place>>,
     counters: Arc<LogCounters>,
-    /// Held as long as anybody may write.
+    /// The directory lock, held while any handle or the writer exists.
     _lock: File,
 }
 
-/// What the log did since the start.
+/// Log write counters since startup.
 #[derive(Debug, Default)]
 pub(super) struct LogCounters {
     /// Batches made durable, one fsync each.
     pub(super) fsyncs: AtomicU64,
-    /// Entries in them.
     pub(super) entries: AtomicU64,
-    /// Bytes of entries in them.
+    /// Bytes of entries written.
     pub(super) bytes: AtomicU64,
 }
 
@@ -72,11 +71,11 @@ struct Job {
 enum Work {
     Append(Vec<(Arc<Entry>, Vec<u8>)>),
     Vote(Vec<u8>),
-    /// Entries from this index on are void.
+    /// Discards the entries from this index on.
     Truncate(u64),
-    /// Entries up to this index are void; the record says so.
+    /// Discards the entries up to this index. Carries the encoded purge record.
     Purge(u64, Vec<u8>),
-    /// Nothing: answers when everything before is durable.
+    /// Writes nothing, and completes once all earlier jobs are durable.
     Barrier,
 }
 
@@ -105,18 +104,17 @@ impl LogStore {
         LogStore { durable_snapshot: Some(durable_snapshot), ..self }
     }
 
-    /// The last entry purged; a snapshot must reach at least there.
+    /// The last purged entry. The snapshot must cover it.
     pub(super) fn purged(&self) -> Option<LogId> {
         self.shared.book().purged
     }
 
-    /// Whether it never had an entry.
+    /// Whether the log has never had an entry.
     pub(super) fn is_empty(&self) -> bool {
         let book = self.shared.book();
         book.purged.is_none() && !book.had_entries
     }
 
-    /// What the log did since the start.
     pub(super) fn counters(&self) -> Arc<LogCounters> {
         Arc::clone(&self.shared.counters)
     }
@@ -137,12 +135,12 @@ impl LogStore {
     }
 }
 
-/// What a log holds; nothing is written, a torn tail is passed over.
+/// Reads a log without modifying it, ignoring a torn tail.
 pub(super) fn read(dir: &Path) -> Result<Book<Place>> {
     files::read(dir)
 }
 
-/// One process at a time; a writer that is still ending counts as one.
+/// Locks the log directory. A writer thread that is still shutting down keeps the lock.
 fn lock(dir: &Path) -> Result<File> {
     let file = File::open(dir).context(|| format!("open {}", dir.display()))?;
     match file.try_lock() {
@@ -154,7 +152,7 @@ fn lock(dir: &Path) -> Result<File> {
     }
 }
 
-/// An entry from memory or from its place.
+/// Gets an entry from the cache or from disk.
 pub(super) fn entry_of(index: u64, slot: index::Slot<Place>) -> Result<Entry> {
     match (slot.entry, slot.place) {
         (Some(entry), _) => Ok(Arc::unwrap_or_clone(entry)),
@@ -185,13 +183,13 @@ impl Shared {
     }
 }
 
-/// The thread that writes.
+/// The writer thread.
 struct Writer {
     shared: Arc<Shared>,
     files: Files,
-    /// As last written.
+    /// The commit point that was last written.
     committed: Option<LogId>,
-    /// After a failed fsync nothing is known of what is on the disk: no more is written.
+    /// Set after a failed fsync. The disk contents are then unknown, so all further writes fail.
     failed: Option<Error>,
 }
 
@@ -285,7 +283,7 @@ impl Done {
                 Ok(()) => Ok(()),
                 Err(error) => Err(std::io::Error::other(error.message().to_owned())),
             }),
-            // Nobody waits any more only when openraft is going down.
+            // The receiver is gone only when openraft is shutting down.
             Done::Answer(answer) => drop(answer.send(result.clone())),
         }
     }
@@ -352,7 +350,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.shared.book().vote)
     }
 
-    /// In memory; the next batch takes it along. After a crash an older one is read, which is as true.
+    /// Saves the commit point in memory; the next batch persists it. An older value after a crash is still correct.
     async fn save_committed(&mut self, committed: Option<LogId>) -> std::result::Result<(), Stop> {
         self.shared.book().committed = committed;
         Ok(())

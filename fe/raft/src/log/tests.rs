@@ -1,4 +1,4 @@
-//! The log on a real directory: restarts, torn tails, damage, rotation, purges.
+//! Tests the log on a real directory: restarts, torn tails, corruption, rotation and purges.
 
 use super::*;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
@@ -16,7 +16,7 @@ fn entry(index: u64, name: &str) -> Entry {
     Entry { log_id: id(index), payload: EntryPayload::Normal(command) }
 }
 
-/// The writer of a log that was dropped lets go of the directory a moment later.
+/// Opens the log, retrying until the previous log's writer has released the directory lock.
 async fn open(dir: &Path) -> Result<LogStore> {
     loop {
         match LogStore::open(dir) {
@@ -79,8 +79,8 @@ async fn whatever_a_crash_cuts_off_what_was_acknowledged_before_is_there() {
     let head = frame::read_head(&whole, "f").unwrap();
     let scanned = frame::scan(&whole, head, true).unwrap();
     let (last_start, end) = (scanned.records[1].offset as usize - frame::MARK_BYTES, scanned.end as usize);
-    // The second batch is torn at any byte; the first was acknowledged. (Bytes of the acknowledgement of the second prove
-    // the second, so they are not there.)
+    // Tear the second batch at various offsets; the first was acknowledged. Leave out the second batch's
+    // acknowledgement, which would prove it durable.
     for length in (last_start..end - frame::MARK_BYTES).step_by(7) {
         std::fs::write(&path, [&whole[..length], &[0; 100]].concat()).unwrap();
         let mut log = open(dir.path()).await.unwrap();
@@ -92,7 +92,7 @@ async fn whatever_a_crash_cuts_off_what_was_acknowledged_before_is_there() {
         drop(log);
         drop(open(dir.path()).await.unwrap());
     }
-    // A byte flipped in what was acknowledged, in any record: named with file and place, and nothing is changed.
+    // A flipped byte in any acknowledged record is reported with file and offset, and the file is left unchanged.
     for record in &scanned.records {
         let mut broken = whole.clone();
         broken[record.offset as usize + 10] ^= 1;
@@ -130,24 +130,24 @@ async fn files_are_begun_when_long_and_removed_when_purged() {
         append(&mut log, vec![entry(index, &large)]).await;
     }
     assert_eq!(files(dir.path()).len(), 3);
-    // Far more than is kept in memory: read from the files.
+    // The entries far exceed the cache, so they are read from the files.
     let read = log.try_get_log_entries(..).await.unwrap();
     assert!(read.iter().zip(0..).all(|(read, index)| *read == entry(index, &large)) && read.len() == 5);
     assert_eq!(log.limited_get_log_entries(0, 5).await.unwrap().len(), 1);
-    // No file is gone before nothing in it is needed.
+    // A segment is deleted only when all its entries are purged.
     log.purge(id(0)).await.unwrap();
     assert_eq!(files(dir.path()).len(), 3);
     log.purge(id(3)).await.unwrap();
     assert_eq!(files(dir.path()).len(), 1);
     drop(log);
-    // The vote was written into a file that is gone, and into the one that is left.
+    // The vote was written to a deleted segment and repeated in the remaining one.
     let mut log = open(dir.path()).await.unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(9, 1)));
     assert_eq!((log.purged(), all(&mut log).await.len()), (Some(id(3)), 1));
     append(&mut log, vec![entry(5, "y")]).await;
     drop(log);
     drop(open(dir.path()).await.unwrap());
-    // What a crash left half-made is removed; a file that is missing, or in the place of another, is named.
+    // Temporary files from a crash are removed. A missing or misnamed segment is reported.
     let tmp = dir.path().join("0000000000000099.log.tmp");
     std::fs::write(&tmp, "x").unwrap();
     drop(open(dir.path()).await.unwrap());
@@ -158,7 +158,7 @@ async fn files_are_begun_when_long_and_removed_when_purged() {
     assert!(open(dir.path()).await.err().unwrap().message().contains("name of another file"));
 }
 
-/// Killed between the sync of a batch and its acknowledgement, when the file is long enough for another one to begin.
+/// Simulates a crash between a batch's fsync and its acknowledgement, when the segment is due for rotation.
 #[tokio::test]
 async fn a_file_whose_last_batch_was_never_acknowledged_is_followed_by_another() {
     let dir = tempfile::tempdir().unwrap();
@@ -179,7 +179,7 @@ async fn a_file_whose_last_batch_was_never_acknowledged_is_followed_by_another()
     assert_eq!(files(dir.path()).len(), 2);
     drop(log);
     drop(open(dir.path()).await.unwrap());
-    // Without that batch it is another matter.
+    // If the batch itself is missing, opening fails.
     std::fs::write(&first, &bytes[..frame::HEAD_BYTES]).unwrap();
     let error = open(dir.path()).await.err().unwrap();
     assert!(error.message().contains("missing or was cut short"), "{error}");
@@ -202,7 +202,7 @@ async fn a_missing_file_is_named() {
     assert!(error.message().contains("the file before it is missing or"), "{error}");
     std::fs::rename(dir.path().join("aside"), &paths[1]).unwrap();
     std::fs::remove_file(&paths[0]).unwrap();
-    // Without the first file the rest is whole, but the entries do not begin where they should.
+    // Without the first segment the others are intact, but the first entries are missing.
     let error = open(dir.path()).await.err().unwrap();
     assert!(error.message().contains("entry 0 is missing"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! Random changes as frontends make them, from what they see; and the rules that every state keeps.
+//! Random catalog commands based on the current state, and the invariants of every state.
 
 use coffer_fe_meta::catalog::job::{BackupState, JobError};
 use coffer_fe_meta::command::{Command, NewBackup, NewPartition, NewRepository, NewTable};
@@ -9,7 +9,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A change; some are refused, names are few.
+/// A random command. Names collide often, so some commands are refused.
 pub(super) fn any(state: &State, rng: &mut StdRng) -> Command {
     let now_ms = rng.random_range(0..1_000);
     let name = format!("n{}", rng.random_range(0..4));
@@ -146,7 +146,7 @@ fn backup(state: &State, db: DbId, now_ms: u64, rng: &mut StdRng) -> Command {
     }
 }
 
-/// What is true of every state, whatever came before.
+/// Asserts the invariants of the state.
 pub(super) fn check(state: &State) {
     let mut ids = BTreeSet::new();
     let mut once = |id: u64| assert!(ids.insert(id) && id < state.next_id, "id {id}");

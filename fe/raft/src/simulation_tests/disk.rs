@@ -1,4 +1,4 @@
-//! A disk: files of the log as bytes, a snapshot, and crashes that tear the write at hand.
+//! A simulated disk with log segments and a snapshot. A crash tears the current write.
 
 use crate::image;
 use crate::log::{Batch, Book, HEAD_BYTES, Head, Kind, acknowledgement, head, numbered, read_head, scan};
@@ -8,19 +8,18 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use std::path::Path;
 
-/// A file is closed when it is longer.
+/// The size at which a segment is rotated.
 const FILE_BYTES: usize = 3_000;
 
 #[derive(Default)]
 pub(super) struct Disk {
-    /// Oldest first: its bytes and the last entry in it.
+    /// Each segment's bytes and last entry index, oldest first.
     files: Vec<(Vec<u8>, u64)>,
     next: u64,
     fresh: bool,
     snapshot: Option<Vec<u8>>,
 }
 
-/// One thing to make durable.
 pub(super) enum Write {
     Entry(Box<Entry>),
     Vote(Vote),
@@ -28,7 +27,7 @@ pub(super) enum Write {
     Purge(LogId),
 }
 
-/// What a start finds.
+/// The data recovered at startup.
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) vote: Vote,
@@ -39,7 +38,7 @@ pub(super) struct Found {
 }
 
 impl Disk {
-    /// Write a batch. With `crash` the write tears somewhere, and false comes back.
+    /// Writes a batch. With `crash`, tears the write at a random point and returns false.
     pub(super) fn write(
         &mut self,
         (vote, purged): (Vote, Option<LogId>),
@@ -104,7 +103,7 @@ impl Disk {
         self.snapshot.as_ref()
     }
 
-    /// Start from what is there: torn tails are cut, anything else that is wrong is a failure of the test.
+    /// Recovers from the disk contents. Truncates a torn tail; any other damage fails the test.
     pub(super) fn read(&mut self) -> Found {
         let mut found = Found::default();
         if let Some(snapshot) = &self.snapshot {
@@ -127,7 +126,7 @@ impl Disk {
             let end = scanned.end as usize;
             bytes.truncate(end.max(HEAD_BYTES));
         }
-        // Entries begin at 1 here, so before the first purge there is none at 0.
+        // Entries start at index 1 here, so the gap check applies only after the first purge.
         assert!(book.purged.is_none() || book.gap().is_none(), "{:?}", book.gap());
         found.vote = book.vote.unwrap_or_default();
         found.purged = book.purged;
@@ -142,7 +141,7 @@ fn mark<T: serde::Serialize>(batch: &mut Batch, kind: Kind, value: &T) {
     batch.add(kind, (&serde_json::to_vec(value).unwrap(), b""));
 }
 
-/// A part of the bytes is there, another is zeros, the rest is not.
+/// Appends a random prefix of `bytes`, sometimes with a part zeroed.
 fn tear(file: &mut Vec<u8>, mut bytes: Vec<u8>, rng: &mut StdRng) {
     bytes.truncate(rng.random_range(0..=bytes.len()));
     if !bytes.is_empty() && rng.random_bool(0.3) {

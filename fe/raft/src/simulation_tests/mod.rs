@@ -1,8 +1,8 @@
-//! What is ours of the replication, simulated: the bytes of the log, the state and its function, images, under a small Raft
-//! on a network that loses, doubles and reorders, with crashes in the middle of writes. One seed is one run, always the same.
+//! Deterministic simulation of Coffer's log format, state machine and images under a minimal Raft. The network drops,
+//! duplicates and reorders messages, and nodes crash during writes. Each seed gives one reproducible run.
 //!
-//! In every run: no two frontends apply different entries at the same index; equal prefixes make equal states; what was
-//! acknowledged is in every log in the end; snapshot plus log is the same as the log alone; the catalog keeps its own rules.
+//! Every run checks that frontends apply the same entry at each index, equal prefixes give equal states, acknowledged
+//! entries end up in every log, a snapshot plus the log equals the full log, and the catalog's invariants hold.
 
 mod catalog;
 mod disk;
@@ -11,11 +11,11 @@ mod world;
 
 use world::World;
 
-/// Runs of the ordinary test; `COFFER_SIMULATION_SEEDS=5000..9000` asks for others.
+/// The default number of runs. `COFFER_SIMULATION_SEEDS=5000..9000` selects other seeds.
 const SEEDS: u64 = 1_000;
 const THREADS: u64 = 2;
 
-/// Acknowledged changes, crashes, installed snapshots.
+/// Runs the seeds and returns the totals of acknowledged changes, crashes and installed snapshots.
 fn run(seeds: impl Iterator<Item = u64>) -> [u64; 3] {
     seeds.fold([0; 3], |sum, seed| {
         let done = std::panic::catch_unwind(|| World::new(seed).run());
@@ -37,7 +37,6 @@ fn every_run_keeps_every_promise() {
             .collect();
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
-    // The runs did what they are for.
     let [acknowledged, crashes, snapshots] = [0, 1, 2].map(|at| sums.iter().map(|sum| sum[at]).sum::<u64>());
     let runs = seeds.end - seeds.start;
     assert!(acknowledged > 5 * runs && crashes > runs && snapshots > runs / 10, "{acknowledged} {crashes} {snapshots}");

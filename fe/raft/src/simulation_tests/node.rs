@@ -1,4 +1,4 @@
-//! One frontend with a small Raft: enough of it to put entries, snapshots and crashes in every order that the real one may.
+//! A simulated frontend with a minimal Raft, enough to produce every real ordering of entries, snapshots and crashes.
 
 use super::disk::{Disk, Write};
 use crate::image;
@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Entries behind which a snapshot is written, and how many are kept.
+/// Entries between snapshots, and entries retained after a snapshot.
 const SNAPSHOT_EVERY: u64 = 8;
 const KEEP: u64 = 2;
 /// Chance that a write is torn by a crash.
@@ -43,7 +43,7 @@ pub(super) struct Node {
     role: Role,
     vote: Vote,
     votes: BTreeSet<u64>,
-    /// Up to where a snapshot reaches: index and term.
+    /// The last index and term that the snapshot covers.
     base: (u64, u64),
     purged: Option<LogId>,
     log: Vec<Entry>,
@@ -52,7 +52,7 @@ pub(super) struct Node {
     pub(super) state: State,
     matched: Vec<u64>,
     next: Vec<u64>,
-    /// Entries applied since the world last looked.
+    /// Entries applied since the simulation last collected them.
     pub(super) news: Vec<Entry>,
     pub(super) installed: u64,
     /// Whether writes may tear.
@@ -108,7 +108,6 @@ impl Node {
         self.log.iter().find(|entry| entry.log_id.index == index).map(|entry| entry.log_id.leader_id.term)
     }
 
-    /// Start again from the disk.
     pub(super) fn restart(&mut self) {
         let found = self.disk.read();
         let (disk, installed, faults) = (std::mem::take(&mut self.disk), self.installed, self.faults);
@@ -117,7 +116,7 @@ impl Node {
         self.purged = found.purged;
         self.base = found.meta.last_log_id.map_or((0, 0), |last| (last.index, last.leader_id.term));
         assert!(found.purged.is_none_or(|purged| purged.index <= self.base.0), "purged behind the snapshot");
-        // Entries that the snapshot holds as well stay in the log for others, as long as they were not purged.
+        // Unpurged entries stay in the log for followers, even if the snapshot covers them.
         self.log = found.log;
         if let Some(last) =
             found.meta.last_log_id.filter(|last| self.log.last().is_none_or(|l| l.log_id.index < last.index))
@@ -133,7 +132,7 @@ impl Node {
         (self.applied, self.commit, self.state) = (self.base.0, self.base.0, found.state);
     }
 
-    /// Durable, or crashed.
+    /// Writes records to disk. Returns false if the node crashed during the write.
     fn persist(&mut self, writes: &[Write], rng: &mut StdRng) -> bool {
         let crash = rng.random_bool(CRASH) && self.faults;
         self.up = self.disk.write((self.vote, self.purged), writes, crash.then_some(rng));
@@ -153,7 +152,7 @@ impl Node {
         true
     }
 
-    /// Nothing was heard of a leader.
+    /// Starts an election after the election timeout.
     pub(super) fn stand(&mut self, rng: &mut StdRng) -> Sends {
         let vote = Vote::new(self.term() + 1, self.id);
         if !self.persist(&[Write::Vote(vote)], rng) {
@@ -167,7 +166,7 @@ impl Node {
         (1..=self.peers).filter(|peer| *peer != self.id).map(|peer| (peer, message.clone())).collect()
     }
 
-    /// Where its log ends, and the state with the log applied up to `index`.
+    /// Returns the last log index, and the state with the log applied up to `index`.
     pub(super) fn everything(&self, index: u64) -> (u64, State) {
         let mut state = self.state.clone();
         for entry in self.log.iter().filter(|entry| (self.applied + 1..=index).contains(&entry.log_id.index)) {
@@ -178,7 +177,6 @@ impl Node {
         (self.last().0, state)
     }
 
-    /// A client's change.
     pub(super) fn propose(&mut self, command: Command, rng: &mut StdRng) -> Option<u64> {
         let entry = self.entry(EntryPayload::Normal(command));
         let index = entry.log_id.index;
@@ -197,7 +195,7 @@ impl Node {
         true
     }
 
-    /// A leader tells everybody what it has, from time to time.
+    /// The leader's periodic replication messages to all peers.
     pub(super) fn tick(&mut self) -> Sends {
         (1..=self.peers).filter(|peer| *peer != self.id).map(|peer| (peer, self.for_peer(peer))).collect()
     }
@@ -216,7 +214,7 @@ impl Node {
         }
     }
 
-    /// Whether this comes from a leader of this term or a later one.
+    /// Whether a message comes from a leader of the current or a later term.
     pub(super) fn hears_leader(&self, message: &Message) -> bool {
         matches!(message, Message::Append { term, .. } | Message::Snapshot { term, .. } if *term >= self.term())
     }
@@ -340,7 +338,7 @@ impl Node {
 
     fn compact(&mut self, rng: &mut StdRng) {
         let last = self.log.iter().find(|entry| entry.log_id.index == self.applied).expect("applied").log_id;
-        // The state is copied, changes go on, and the copy is what is written.
+        // Write the snapshot from a copy of the state, as the real state machine does.
         let copy = self.state.clone();
         let meta = SnapshotMeta { last_log_id: Some(last), snapshot_id: format!("{last}"), ..SnapshotMeta::default() };
         self.disk.write_snapshot(&meta, &copy);
@@ -361,7 +359,7 @@ impl Node {
         if last.index <= self.applied {
             return answer;
         }
-        // In this order, as openraft does: what contradicts the snapshot, the snapshot, what it holds as well.
+        // Follow openraft's order: truncate conflicting entries, install the snapshot, purge the entries it covers.
         if self.log.iter().any(|entry| entry.log_id.index == last.index && entry.log_id != last) {
             if !self.persist(&[Write::Truncate(last.index)], rng) {
                 return Vec::new();

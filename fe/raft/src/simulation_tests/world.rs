@@ -1,4 +1,4 @@
-//! The frontends, the network between them, a client, and what must be true throughout.
+//! The simulated cluster: frontends, network, client and invariant checks.
 
 use super::catalog;
 use super::node::{Message, Node};
@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Steps with faults, and steps without until everything has settled.
+/// Steps with fault injection, and fault-free steps for the cluster to converge.
 const STEPS: u64 = 600;
 const SETTLE: u64 = 4_000;
 
@@ -19,13 +19,13 @@ pub(super) struct World {
     rng: StdRng,
     now: u64,
     nodes: Vec<Node>,
-    /// By time of arrival and number: receiver, sender, message.
+    /// Messages in flight as (receiver, sender, message), keyed by arrival time and sequence number.
     network: BTreeMap<(u64, u64), (u64, u64, Message)>,
     sent: u64,
-    /// When each stands for election, if it hears nothing.
+    /// Each node's election deadline.
     patience: Vec<u64>,
     faults: bool,
-    /// What was applied at each index, and the state after it.
+    /// The entry applied at each index, and the state after it.
     truth: Vec<(Entry, State)>,
     proposed: BTreeMap<u64, Command>,
     done: Done,
@@ -88,7 +88,7 @@ impl World {
             if !self.nodes[at].up {
                 continue;
             }
-            // An old leader's word does not count: who listened to it would ignore it and never stand either.
+            // A stale leader must not reset the election timer, or the node would never start an election.
             if self.nodes[at].hears_leader(&message) {
                 self.patience[at] = self.now + self.rng.random_range(15..45);
             }
@@ -134,7 +134,7 @@ impl World {
         self.nodes[at].restart();
         self.patience[at] = self.now + self.rng.random_range(15..45);
         let (applied, state) = (self.nodes[at].applied as usize, &self.nodes[at].state);
-        // What comes out of a snapshot is what was applied up to there.
+        // A state loaded from a snapshot must equal the state applied up to that index.
         assert!(applied == 0 || self.truth[applied - 1].1 == *state, "snapshot of {applied}");
     }
 
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    /// A frontend applied an entry; the state is as of `last` of a run of them.
+    /// Checks an entry that a node applied. The node's state corresponds only to the `last` entry of a batch.
     fn applied(&mut self, at: usize, entry: Entry, last: bool) {
         let index = entry.log_id.index as usize;
         if self.nodes[at].leads()
@@ -211,13 +211,13 @@ impl World {
             && applied.contains(&(self.truth.len() as u64))
     }
 
-    /// Everybody has everything, also after one more start from the disk.
+    /// Checks that every node has the final state, also after a restart from disk.
     fn check_end(&mut self) {
         let Some((_, state)) = self.truth.last().cloned() else { return };
         for at in 0..self.nodes.len() {
             assert!(self.nodes[at].state == state);
             self.start(at);
-            // Entries that nobody applied yet may stand behind.
+            // The log may end with entries that no node has applied yet.
             let (last, everything) = self.nodes[at].everything(self.truth.len() as u64);
             assert!(last >= self.truth.len() as u64 && everything == state);
         }

@@ -1,4 +1,4 @@
-//! Which partitions a dynamic table lacks at a moment, and which it has too many of. Pure.
+//! Plans which dynamic partitions of a table to create and drop at a given time. Pure.
 
 use super::spec::Spec;
 use crate::periods::{Moment, weekday};
@@ -9,14 +9,14 @@ use coffer_proto::ids::PartitionId;
 use coffer_table::{Bound, ColumnType, KeyRange, calendar};
 use std::collections::HashSet;
 
-/// What is to be done.
+/// The partitions to add and drop.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Names and ranges, oldest first.
+    /// The names and ranges of the partitions to add, oldest first.
     pub add: Vec<(String, KeyRange)>,
-    /// Partitions that nothing keeps.
+    /// Partitions outside the retention window and the reserved periods.
     pub drop: Vec<PartitionId>,
-    /// The first thing that is in the way.
+    /// The first problem that prevents adding a partition.
     pub conflict: Option<String>,
 }
 
@@ -44,7 +44,7 @@ pub fn border(spec: &Spec, now: Moment, offset: i64) -> Option<Moment> {
     this.plus(spec.unit, offset)
 }
 
-/// Refuse a table that wants more than `most` partitions at once.
+/// Fails if the spec requires more than `most` partitions at once.
 pub fn check_number(spec: &Spec, most: u64) -> Result<()> {
     let wanted = spec.end.saturating_sub(spec.first).saturating_add(1);
     match u64::try_from(wanted) {
@@ -55,7 +55,7 @@ pub fn check_number(spec: &Spec, most: u64) -> Result<()> {
     }
 }
 
-/// What is to be done for a table at `now`, a moment of its time zone; nothing is made when it wants more than `most`.
+/// Plans a table's partitions at `now`, in its time zone. Adds nothing if it requires more than `most`.
 pub fn plan<'a>(
     spec: &Spec,
     kind: ColumnType,
@@ -143,7 +143,7 @@ mod tests {
         read(&properties).unwrap().unwrap()
     }
 
-    /// A moment, and the most partitions that are wanted then.
+    /// The `(now, most)` argument of `plan` for a time given as text.
     fn at(text: &str) -> (Moment, u64) {
         (Moment::at(calendar::parse_datetime(text.as_bytes(), 0).unwrap()), 500)
     }
@@ -251,7 +251,7 @@ mod tests {
         let plan = made(&many);
         assert!(plan.add.is_empty() && plan.conflict.unwrap().starts_with("Too many dynamic partitions: 100002"));
         assert_eq!(made(&spec(&[("end", "499")])).add.len(), 500);
-        // What earlier builds stored must not keep a leader busy for ever.
+        // Huge offsets stored by older versions must not keep the leader busy forever.
         for far in ["9223372036854775807", "2147483647"] {
             let text = made(&spec(&[("end", far), ("start", "-9223372036854775808")])).conflict.unwrap();
             assert_eq!(text, "Too many dynamic partitions: 2147483648. Limit: 500");

@@ -1,4 +1,4 @@
-//! Which periods a table has to reserve, so that it keeps partitions that it would drop for their age. Pure.
+//! Computes the periods that a table must reserve to keep partitions that would be dropped as too old. Pure.
 
 use super::plan::too_old;
 use super::spec;
@@ -9,17 +9,17 @@ use coffer_proto::ids::PartitionId;
 use coffer_table::{Bound, ColumnType, KeyRange, Scalar, calendar};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Partitions that would be dropped, and what to add to `dynamic_partition.reserved_history_periods` so that they are not.
+/// Partitions that would be dropped, and the `dynamic_partition.reserved_history_periods` entries that keep them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reserve {
     /// The partitions that would be dropped.
     pub names: Vec<String>,
-    /// `[2024-01-01,2024-01-31],[...]`, with times for HOUR.
+    /// The periods to reserve, as `[2024-01-01,2024-01-31],[...]`; with times of day for HOUR.
     pub periods: String,
 }
 
-/// `None` when a table with these properties, partitioned by a column of this kind, would drop none of `partitions` at any
-/// of these times (milliseconds).
+/// The periods to reserve for `partitions` of a table with these properties and partition column type. `None` if none
+/// would be dropped at any of `times_ms`.
 pub fn reserve<'a>(
     properties: &BTreeMap<String, String>,
     kind: ColumnType,
@@ -42,7 +42,7 @@ pub fn reserve<'a>(
     (!periods.is_empty()).then(|| Reserve { names, periods: periods.join(",") })
 }
 
-/// Neighbours become one.
+/// Merges adjacent and overlapping periods.
 fn joined(mut periods: Vec<(Moment, Moment)>, unit: StepUnit) -> Vec<(Moment, Moment)> {
     periods.sort_unstable();
     let mut joined: Vec<(Moment, Moment)> = Vec::new();
@@ -55,7 +55,7 @@ fn joined(mut periods: Vec<(Moment, Moment)>, unit: StepUnit) -> Vec<(Moment, Mo
     joined
 }
 
-/// The first and the last day, or hour, of a partition. One without a beginning or an end is kept by what it has at the other.
+/// A partition's first and last day, or hour. If one end is unbounded, the other is used for both.
 fn period(range: &KeyRange, kind: ColumnType, unit: StepUnit) -> Option<(Moment, Moment)> {
     let from = match range.lower.first() {
         Some(Bound::Value(lower)) => last(kind, |value| value <= lower),
@@ -69,8 +69,8 @@ fn period(range: &KeyRange, kind: ColumnType, unit: StepUnit) -> Option<(Moment,
     Some((whole(from.or(to)?), whole(to.or(from)?)))
 }
 
-/// The last hour whose value in the partition column is among the first ones, which are those `within`. Whole numbers may
-/// be bounds that are no date, such as 20240199.
+/// Binary-searches the last hour whose partition column value satisfies `within`. A search is needed because an integer
+/// bound may not be a valid date, such as 20240199.
 fn last(kind: ColumnType, within: impl Fn(&Scalar) -> bool) -> Option<Moment> {
     let hour = |hours: i64| Moment { days: hours.div_euclid(24) as i32, hour: hours.rem_euclid(24) as u32 };
     let (mut low, mut high) = (i64::from(calendar::FIRST_DAY) * 24, (i64::from(calendar::LAST_DAY) + 1) * 24);

@@ -1,4 +1,4 @@
-//! What the properties of a table say about its dynamic partitions. Pure.
+//! Parses a table's `dynamic_partition.*` properties. Pure.
 
 use crate::periods::Moment;
 use coffer_fe_meta::error::{Error, Result};
@@ -8,21 +8,21 @@ use coffer_table::{ColumnType, calendar};
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "dynamic_partition.";
-/// How [`Spec::reserved_text`] says that nothing is reserved.
+/// The value of [`Spec::reserved_text`] when nothing is reserved.
 const NOTHING_RESERVED: &str = "NULL";
 
-/// What a table wants.
+/// A table's dynamic partition settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spec {
     /// Whether the scheduler acts on the table.
     pub enable: bool,
     /// The period of one partition.
     pub unit: StepUnit,
-    /// Offset of the oldest period that is kept; `None`: all are.
+    /// The offset of the oldest period to keep; `None` keeps all.
     pub start: Option<i64>,
-    /// Offset of the last period that is made.
+    /// The offset of the last period to create.
     pub end: i64,
-    /// The start of each partition name.
+    /// The prefix of partition names.
     pub prefix: String,
     /// Buckets of a new partition, if not the table's default.
     pub buckets: Option<u32>,
@@ -30,31 +30,31 @@ pub struct Spec {
     pub replicas: Option<u32>,
     /// The time zone of the periods.
     pub zone: String,
-    /// 1 to 7.
+    /// The first day of a week, from 1 (Monday) to 7.
     pub week_start: i32,
-    /// 1 to 28.
+    /// The first day of a monthly period, from 1 to 28.
     pub month_start: u32,
-    /// Offset of the first period that is made.
+    /// The offset of the first period to create.
     pub first: i64,
-    /// Periods of which nothing is dropped, both ends inside.
+    /// Inclusive periods whose partitions are never dropped.
     pub reserved: Vec<(Moment, Moment)>,
     /// `reserved` as the property spells it.
     pub reserved_text: String,
 }
 
-/// Whether partitions of the table are made and dropped for it.
+/// Whether dynamic partitioning is validly configured and enabled.
 pub fn is_on(properties: &BTreeMap<String, String>) -> bool {
     matches!(read(properties), Ok(Some(spec)) if spec.enable)
 }
 
-/// Whether a statement asks for dynamic partitions, even where it says too little about them.
+/// Whether the properties request dynamic partitioning, even if incompletely.
 pub fn is_wanted(properties: &BTreeMap<String, String>) -> bool {
     let off =
         properties.get(&format!("{PREFIX}enable")).is_some_and(|value| value.trim().eq_ignore_ascii_case("false"));
     !off && properties.keys().any(|key| key.starts_with(PREFIX))
 }
 
-/// Read the properties of a table; `None` when it has none of this kind. The form of each value was checked before.
+/// Parses a table's dynamic partition properties; `None` if it has none. Each value's format was validated earlier.
 pub fn read(properties: &BTreeMap<String, String>) -> Result<Option<Spec>> {
     let get = |name: &str| properties.get(&format!("{PREFIX}{name}")).map(|value| value.trim());
     if !properties.keys().any(|key| key.starts_with(PREFIX)) {
@@ -63,7 +63,7 @@ pub fn read(properties: &BTreeMap<String, String>) -> Result<Option<Spec>> {
     let needed = |name: &str| {
         get(name).ok_or_else(|| Error::invalid(format!("Must assign dynamic_partition.{name} properties")))
     };
-    // Earlier builds stored any number. What is cut here is still too much to be made, and is told so.
+    // Older versions stored any number. A clamped value still exceeds the partition limit, which is reported.
     let in_reach = |value: i64| value.clamp(i64::from(i32::MIN), i64::from(i32::MAX));
     let number = |name: &str| get(name).and_then(|value| value.parse::<i64>().ok()).map(in_reach);
     let small = |name: &str| number(name).and_then(|value| u32::try_from(value).ok());
@@ -116,7 +116,7 @@ pub fn read(properties: &BTreeMap<String, String>) -> Result<Option<Spec>> {
     Ok(Some(spec))
 }
 
-/// Whether a table with these partition columns can have what is wanted.
+/// Checks that a table with these partition columns supports the spec.
 pub fn fits(spec: &Spec, list: bool, kinds: &[ColumnType]) -> Result<()> {
     let [kind] = kinds else {
         return Err(Error::invalid("Dynamic partition only support single-column range partition"));
@@ -140,7 +140,7 @@ pub fn fits(spec: &Spec, list: bool, kinds: &[ColumnType]) -> Result<()> {
     }
 }
 
-/// `[2020-06-01,2020-06-20],[2020-10-25,2020-11-15]`, with times for HOUR.
+/// Parses periods such as `[2020-06-01,2020-06-20],[2020-10-25,2020-11-15]`; with times of day for HOUR.
 fn periods(text: &str, unit: StepUnit) -> Result<Vec<(Moment, Moment)>> {
     if text.eq_ignore_ascii_case(NOTHING_RESERVED) {
         return Ok(Vec::new());
@@ -171,7 +171,7 @@ fn periods(text: &str, unit: StepUnit) -> Result<Vec<(Moment, Moment)>> {
 }
 
 impl Spec {
-    /// The time of the zone, as a whole hour.
+    /// The local time in the spec's zone, rounded down to the hour.
     pub fn local(&self, now_ms: u64) -> Result<Moment> {
         let unknown = |_| Error::invalid(format!("Unknown or incorrect time zone: '{}'", self.zone));
         let rules = zone::zone(&self.zone).map_err(unknown)?;

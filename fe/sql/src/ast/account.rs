@@ -13,7 +13,7 @@ pub enum AccountStatement {
     AlterUser { name: AccountName, if_exists: bool, password: NewPassword },
     /// DROP USER [IF EXISTS] 'u'[@'h'].
     DropUser { name: AccountName, if_exists: bool },
-    /// SET PASSWORD [FOR 'u'[@'h']] = PASSWORD('p'); without FOR of the account of the session.
+    /// SET PASSWORD [FOR 'u'[@'h']] = PASSWORD('p'). Without FOR, it applies to the session's account.
     SetPassword { name: Option<AccountName>, password: NewPassword },
     /// CREATE ROLE [IF NOT EXISTS] 'r'.
     CreateRole { role: String, if_not_exists: bool },
@@ -54,7 +54,7 @@ pub enum Granted {
     Roles(BTreeSet<String>),
 }
 
-/// Where a privilege holds, as written.
+/// The scope of a privilege, as written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GrantOn {
     /// `*.*`
@@ -70,10 +70,10 @@ pub enum GrantOn {
 /// Whose grants are shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GrantsOf {
-    /// Of the session's account.
+    /// The session's account.
     Own,
-    /// Of this account.
+    /// The named account.
     User(AccountName),
-    /// Of every account.
+    /// Every account.
     All,
 }

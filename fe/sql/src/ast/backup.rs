@@ -92,7 +92,7 @@ pub struct Backup {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restore {
     pub label: ObjectName,
-    /// The database that the snapshot must be of.
+    /// The database that the snapshot must have been taken from.
     pub source: Option<String>,
     pub repository: String,
     pub objects: Objects,
@@ -117,7 +117,7 @@ pub struct RestoreDatabase {
 pub enum Objects {
     All,
     On(Vec<TableRef>),
-    /// ON (ALL TABLES, ALL VIEWS, ...): all of a kind, and what is named beside.
+    /// ON (ALL TABLES, ALL VIEWS, ...): every object of a kind, plus the named ones.
     OnKinds {
         tables: bool,
         views: bool,
@@ -130,14 +130,14 @@ pub enum Objects {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableRef {
     pub table: String,
-    /// Empty: all.
+    /// The selected partitions; empty means all.
     pub partitions: Vec<String>,
-    /// Only in RESTORE.
+    /// The name to restore the table under. RESTORE only.
     pub alias: Option<String>,
 }
 
 impl TableRef {
-    /// For one that names a view: Invalid when it names partitions too.
+    /// Refuses a partition list, for a reference that names a view.
     pub fn check_as_view(&self) -> Result<()> {
         if self.partitions.is_empty() {
             return Ok(());
@@ -150,7 +150,7 @@ impl TableRef {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cancel {
     pub database: Option<String>,
-    /// Nothing is cancelled unless the label of the job is this.
+    /// If set, the job is cancelled only if its label matches.
     pub label: Option<RowCondition>,
 }
 
@@ -159,7 +159,7 @@ pub struct Cancel {
 pub struct DropSnapshot {
     pub label: String,
     pub repository: String,
-    /// All of the label when absent.
+    /// The snapshot's timestamp; `None` drops every snapshot of the label.
     pub timestamp: Option<String>,
 }
 
@@ -168,7 +168,7 @@ pub struct DropSnapshot {
 pub struct AlterSnapshot {
     pub label: String,
     pub repository: String,
-    /// Every snapshot of the label when absent.
+    /// The snapshot's timestamp; `None` alters every snapshot of the label.
     pub timestamp: Option<String>,
     pub properties: Properties,
 }
@@ -186,7 +186,7 @@ pub struct GlobalSnapshot {
 pub struct Verify {
     pub repair: bool,
     pub repository: String,
-    /// The whole repository when absent.
+    /// The snapshot's label; `None` means the whole repository.
     pub label: Option<String>,
     pub timestamp: Option<String>,
     pub properties: Properties,

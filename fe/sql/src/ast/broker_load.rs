@@ -24,10 +24,10 @@ impl LoadStatement {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerLoad {
     pub label: ObjectName,
-    /// In the label's database.
+    /// The target table, in the label's database.
     pub table: String,
     pub groups: Vec<FileGroup>,
-    /// None: `WITH BROKER` without a name, which reads any storage directly.
+    /// How to access the files. `None` for `WITH BROKER` without a name, which reads any storage directly.
     pub access: Option<RepositoryAccess>,
     /// The properties after WITH, credentials included.
     pub storage: Properties,
@@ -39,9 +39,9 @@ pub struct BrokerLoad {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FileGroup {
     pub paths: Vec<String>,
-    /// Empty: all.
+    /// The target partitions; empty means all.
     pub partitions: Vec<String>,
-    /// Empty: the table's columns.
+    /// The files' columns; empty means the table's columns.
     pub columns: Vec<String>,
     pub path_columns: Vec<String>,
     /// SET: a column and the text of its expression.

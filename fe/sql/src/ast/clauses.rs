@@ -1,4 +1,4 @@
-//! Clauses that statements of several subjects share.
+//! Clauses shared by several kinds of statement.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ pub type Properties = BTreeMap<String, String>;
 /// WHERE / ORDER BY / LIMIT of SHOW statements, applied to the shown columns by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RowFilter {
-    /// Joined by AND.
+    /// The WHERE conditions, joined by AND.
     pub conditions: Vec<RowCondition>,
     /// Column and whether descending.
     pub order_by: Vec<(String, bool)>,
@@ -24,7 +24,7 @@ pub struct RowCondition {
     pub value: String,
 }
 
-/// How a column is compared. Numbers compare as numbers when both sides are.
+/// A comparison operator. Values compare numerically when both sides are numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowOperator {
     Equal,

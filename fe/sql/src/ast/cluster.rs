@@ -10,14 +10,14 @@ pub enum ClusterStatement {
     AlterSystem(AlterSystem),
     /// ADMIN SET FRONTEND CONFIG ("key" = "value").
     SetFrontendConfig {
-        /// Keys and values.
+        /// The options to set, with their values.
         options: Properties,
-        /// ALL FRONTENDS.
+        /// Whether ALL FRONTENDS was given.
         all: bool,
     },
     /// ADMIN SHOW and SET BACKEND or BROKER CONFIG.
     NodeConfig(NodeConfig),
-    /// ADMIN CLEAN TRASH [ON (...)]: backends by address or id; none: all.
+    /// ADMIN CLEAN TRASH [ON (...)], with backends by address or id. An empty list means all backends.
     CleanTrash(Vec<String>),
     /// SHOW FRONTENDS.
     ShowFrontends,
@@ -54,11 +54,11 @@ impl ClusterStatement {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AlterSystem {
     AddBackend(Vec<String>),
-    /// DROP: always refused with the known warning.
+    /// DROP BACKEND, which is always refused with a warning.
     DropBackend(Vec<String>),
-    /// DROPP: really drops.
+    /// DROPP BACKEND, the deliberate misspelling that really drops the backends.
     ForceDropBackend(Vec<String>),
-    /// DECOMMISSION: moves replicas away, then drops.
+    /// DECOMMISSION BACKEND: moves the replicas away, then drops the backends.
     DecommissionBackend(Vec<String>),
     /// CANCEL DECOMMISSION.
     CancelDecommission(Vec<String>),
@@ -71,7 +71,7 @@ pub enum AlterSystem {
         addresses: Vec<String>,
     },
     DropAllBroker(String),
-    /// MODIFY BROKER name ["host:port", ...] SET (...); no address: all of the name.
+    /// MODIFY BROKER name ["host:port", ...] SET (...). Without addresses it applies to all brokers of the name.
     ModifyBroker {
         name: String,
         addresses: Vec<String>,
@@ -86,12 +86,12 @@ pub enum AlterSystem {
 /// Options of backends or brokers, shown or changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// Whether it is about brokers; else backends.
+    /// True for brokers, false for backends.
     pub brokers: bool,
-    /// "host:port" of those it is about; all when empty.
+    /// The nodes' "host:port" addresses; empty means all nodes.
     pub addresses: Vec<String>,
-    /// What changes; empty when options are only shown.
+    /// The options to set; empty for SHOW.
     pub set: Properties,
-    /// Which options are shown.
+    /// The LIKE pattern that selects the options to show.
     pub like: Option<String>,
 }

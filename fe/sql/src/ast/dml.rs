@@ -7,7 +7,7 @@ use coffer_table::Predicate;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Insert {
     pub table: ObjectName,
-    /// Empty: all columns in order.
+    /// The target columns; empty means all columns in order.
     pub columns: Vec<String>,
     pub label: Option<String>,
     /// The VALUES or SELECT part as text for the query engine.
@@ -18,7 +18,7 @@ pub struct Insert {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delete {
     pub table: ObjectName,
-    /// None: all.
+    /// The selected partitions; empty means all.
     pub partitions: Vec<String>,
     pub predicate: Predicate,
     /// For each condition, whether one of its values is written without quotes.
@@ -30,7 +30,7 @@ pub struct Delete {
 pub enum Rewrite {
     /// UPDATE table SET ... [FROM ...] WHERE condition.
     Update { rows: Selection, assignments: Vec<Assignment> },
-    /// A DELETE whose condition is more than a [`Delete`] can hold.
+    /// A DELETE whose condition is too complex for a [`Delete`].
     Delete(Selection),
     /// INSERT OVERWRITE.
     Overwrite { insert: Insert, scope: OverwriteScope },
@@ -54,7 +54,7 @@ impl Rewrite {
 pub struct Selection {
     pub table: ObjectName,
     pub alias: Option<String>,
-    /// None: all.
+    /// The selected partitions; empty means all.
     pub partitions: Vec<String>,
     /// The tables of FROM or USING.
     pub joined: Option<String>,
@@ -65,7 +65,7 @@ pub struct Selection {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     pub column: String,
-    /// `None` for DEFAULT.
+    /// The expression's text; `None` for DEFAULT.
     pub value: Option<String>,
 }
 
@@ -75,6 +75,6 @@ pub enum OverwriteScope {
     Table,
     /// PARTITION (names).
     Named(Vec<String>),
-    /// PARTITION (*): those that get rows.
+    /// PARTITION (*): the partitions that receive rows.
     Written,
 }

@@ -23,7 +23,7 @@ impl RecycleBinStatement {
     }
 }
 
-/// What comes back from the recycle bin.
+/// The object that RECOVER restores from the recycle bin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recover {
     pub kind: BinKind,
@@ -32,11 +32,11 @@ pub struct Recover {
     pub database: Option<String>,
     pub id: Option<u64>,
     pub as_name: Option<String>,
-    /// Of a partition.
+    /// The table that a recovered partition belongs to.
     pub table: Option<ObjectName>,
 }
 
-/// Kinds of things in the recycle bin.
+/// The kinds of object in the recycle bin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BinKind {
     Database,

@@ -7,9 +7,9 @@ use super::ObjectName;
 pub enum SessionStatement {
     /// USE db.
     Use(String),
-    /// SET ...: session variables, NAMES, autocommit. Accepted and remembered where known.
+    /// SET of session variables, NAMES or autocommit. Known variables are stored.
     Set(Vec<(String, String)>),
-    /// BEGIN, COMMIT, ROLLBACK, START TRANSACTION: accepted; every statement commits by itself.
+    /// BEGIN, COMMIT, ROLLBACK or START TRANSACTION. They have no effect, because every statement autocommits.
     Transaction,
     /// LOCK TABLES table {READ | WRITE} [, ...]: accepted; nothing is locked.
     LockTables(Vec<TableLock>),
@@ -17,7 +17,7 @@ pub enum SessionStatement {
     UnlockTables,
     /// KILL [CONNECTION | QUERY] number.
     Kill { connection: u32, query_only: bool },
-    /// HELP topic; empty for the contents.
+    /// HELP topic. An empty topic shows the table of contents.
     Help(String),
     /// SHOW VARIABLES.
     ShowVariables { like: Option<String> },
@@ -35,7 +35,7 @@ pub enum SessionStatement {
     ShowCollation,
     /// SHOW CHARACTER SET.
     ShowCharacterSet,
-    /// Index, keys, triggers, events, routines and the like: empty sets for tools that ask.
+    /// SHOW of triggers, events, routines and similar objects. Returns an empty result for client tools.
     ShowEmpty { columns: Vec<String> },
 }
 

@@ -28,7 +28,7 @@ pub enum TableStatement {
         database: Option<String>,
         like: Option<String>,
         full: bool,
-        /// Of `Tables_in_...` and `Table_type`.
+        /// WHERE conditions on `Tables_in_...` and `Table_type`.
         conditions: Vec<RowCondition>,
     },
     /// SHOW CREATE TABLE t.
@@ -85,11 +85,11 @@ impl TableStatement {
 pub struct CreateTable {
     pub table: ObjectName,
     pub if_not_exists: bool,
-    /// `key` is set for the key columns only when the clause is present.
+    /// The columns. Their `key` flag is set only if the statement has a KEY clause.
     pub columns: Vec<Column>,
-    /// INDEX among the columns.
+    /// The INDEX definitions in the column list.
     pub indexes: Vec<Index>,
-    /// The key model and its columns; `None` without the clause (the columns that can be keys are taken).
+    /// The key model and its columns. `None` without a KEY clause, in which case the eligible columns become the key.
     pub keys: Option<(Model, Vec<String>)>,
     pub comment: String,
     /// PARTITION BY {RANGE | LIST} (columns) (...).
@@ -127,7 +127,7 @@ pub struct PartitionDef {
     /// For [`PartitionValues::Steps`] the prefix of the names; empty means `p_`.
     pub name: String,
     pub values: PartitionValues,
-    /// `("replication_num" = "1")` behind the values.
+    /// The properties after the values, such as `("replication_num" = "1")`.
     pub properties: Properties,
 }
 
@@ -140,11 +140,11 @@ pub enum PartitionValues {
     Range { lower: Vec<BoundText>, upper: Vec<BoundText> },
     /// VALUES IN (...): keys, each with a value per column.
     In(Vec<Vec<BoundText>>),
-    /// FROM (...) TO (...) INTERVAL n [unit]: one partition after the other.
+    /// FROM (...) TO (...) INTERVAL n [unit]: a series of consecutive partitions.
     Steps { from: String, to: String, every: u32, unit: Option<StepUnit> },
 }
 
-/// How long the partitions of FROM ... TO ... are.
+/// The INTERVAL unit of FROM ... TO ... partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepUnit {
     Hour,
@@ -169,7 +169,7 @@ pub enum TableChange {
     AddPartitions(AddPartitions),
     /// DROP PARTITION [IF EXISTS] name [FORCE].
     DropPartition { name: String, if_exists: bool, force: bool },
-    /// MODIFY PARTITION {name | (name, ...) | (*)} SET ("k" = "v"); no names: all of them.
+    /// MODIFY PARTITION {name | (name, ...) | (*)} SET ("k" = "v"). Empty `names` means all partitions.
     ModifyPartitions { names: Vec<String>, properties: Properties },
     /// RENAME other.
     Rename(String),
@@ -187,11 +187,11 @@ pub enum TableChange {
     Replace { with: String, swap: bool },
     /// MODIFY COMMENT "text".
     Comment(String),
-    /// {DISABLE | ENABLE} KEYS, as dumps have them around their rows: accepted, without effect.
+    /// {DISABLE | ENABLE} KEYS, which dumps emit around their rows. It has no effect.
     Keys { enable: bool },
 }
 
-/// What happens to a column.
+/// A change to one column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ColumnChange {
     /// ADD COLUMN definition [FIRST | AFTER column].
@@ -206,10 +206,10 @@ pub enum ColumnChange {
     Comment { name: String, comment: String },
 }
 
-/// Where a column goes.
+/// The position of an added or modified column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// Where it is; a new one to the end.
+    /// Keep the current position, or append a new column at the end.
     Same,
     First,
     After(String),
@@ -220,7 +220,7 @@ pub enum Place {
 pub struct AddPartitions {
     pub partition: PartitionDef,
     pub if_not_exists: bool,
-    /// HASH columns when the clause is there; empty for RANDOM.
+    /// The HASH columns if DISTRIBUTED BY is present; empty for RANDOM.
     pub bucket_columns: Option<Vec<String>>,
     pub buckets: Option<u32>,
 }

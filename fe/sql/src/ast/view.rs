@@ -30,11 +30,11 @@ impl ViewStatement {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreateView {
     pub view: ObjectName,
-    /// ALTER: the view is there.
+    /// Whether this is ALTER VIEW, which requires an existing view.
     pub alter: bool,
     pub or_replace: bool,
     pub if_not_exists: bool,
-    /// Names and comments; empty: as the query calls them.
+    /// Column names and comments; empty means the query's own column names.
     pub columns: Vec<(String, String)>,
     pub comment: String,
     pub query: String,

@@ -1,4 +1,4 @@
-//! ALTER TABLE, views, RECOVER and the recycle bin, and what shows them.
+//! ALTER TABLE, views, RECOVER, the recycle bin, and their SHOW statements.
 
 use super::{RowFilter, RowOperator, Statement};
 use super::{bad, good, name, names, not_supported, only, properties, refused, syntax};

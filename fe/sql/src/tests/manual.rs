@@ -1,4 +1,4 @@
-//! Every SQL example of the task pages parses, including those for stores that the end-to-end tests do not have.
+//! Every SQL example in the how-to pages parses, including those for stores that the end-to-end tests lack.
 
 use std::path::PathBuf;
 

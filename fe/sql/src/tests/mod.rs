@@ -1,4 +1,4 @@
-//! The grammar, statement by statement: what is read, and what is refused with which words.
+//! Grammar tests by statement: the accepted forms, and the error messages for refused ones.
 
 mod accounts;
 mod broker_load;
@@ -26,14 +26,14 @@ fn bad(sql: &str) -> Error {
     }
 }
 
-/// Each text is this statement.
+/// Asserts that each text parses to its expected statement.
 fn same(cases: &[(&str, Statement)]) {
     for (sql, expected) in cases {
         assert_eq!(&good(sql), expected, "{sql}");
     }
 }
 
-/// Each text is refused with a message that begins so.
+/// Asserts that each text is refused with a message that has the given prefix.
 fn refused(cases: &[(&str, &str)]) {
     for (sql, start) in cases {
         let error = bad(sql);
@@ -42,7 +42,7 @@ fn refused(cases: &[(&str, &str)]) {
     }
 }
 
-/// Each text is a syntax error near this.
+/// Asserts that each text is a syntax error near the given excerpt.
 fn syntax(cases: &[(&str, &str)]) {
     for (sql, near) in cases {
         let error = bad(sql);
@@ -52,7 +52,6 @@ fn syntax(cases: &[(&str, &str)]) {
     }
 }
 
-/// Each text is known and not done.
 fn not_supported(cases: &[&str]) {
     for sql in cases {
         let error = bad(sql);

@@ -1,4 +1,4 @@
-//! SELECT, EXPLAIN, INSERT, and what concerns the session.
+//! SELECT, EXPLAIN, INSERT and session statements.
 
 use super::{bad, good, name, names, not_supported, same, syntax};
 use crate::ast::{Insert, SessionStatement, Statement, TableLock};

@@ -1,4 +1,4 @@
-//! No text panics, overflows the stack or takes long.
+//! Checks that no input makes the parser panic, overflow its stack or run for long.
 
 use super::bad;
 use crate::parse;
@@ -94,7 +94,7 @@ fn deep_queries_are_refused_in_time() {
     }
 }
 
-/// The parser may read what is inside of these twice before it refuses it.
+/// The parser may backtrack and parse the contents of these constructs twice before it reports an error.
 #[test]
 fn errors_deep_inside_are_found_in_time() {
     let openings = [
@@ -164,7 +164,7 @@ proptest! {
         let _ = parse(&pieces.join(" "));
     }
 
-    /// What is cut off a good statement leaves either a shorter good one or an error.
+    /// A truncated valid statement either parses or gives an error.
     #[test]
     fn cut_statements_do_not_panic(end in 0..420_usize) {
         let sql = "CREATE TABLE IF NOT EXISTS db.`t-1` (k1 INT NOT NULL COMMENT \"é\", v DECIMAL(15, 2) DEFAULT '0') \

@@ -29,7 +29,6 @@ const COLUMNS: [&str; 13] = [
     "Detail",
 ];
 
-/// Whether SHOW PROC asks for this page.
 pub(in crate::exec) fn is_path(path: &str) -> bool {
     path.trim().trim_matches('/') == "protection"
 }

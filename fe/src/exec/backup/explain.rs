@@ -7,7 +7,6 @@ use coffer_fe_backup::submit::backup::estimate;
 use coffer_fe_meta::error::Result;
 use coffer_fe_sql::ast::Backup;
 
-/// EXPLAIN BACKUP.
 pub(in crate::exec) async fn explain_backup(
     context: &Context,
     session: &Session,

@@ -1,4 +1,5 @@
-//! BACKUP, CANCEL BACKUP and DROP SNAPSHOT. The statement ends when the job is recorded; the job goes on by itself.
+//! BACKUP, CANCEL BACKUP and DROP SNAPSHOT. BACKUP returns once the job is recorded, and the job runs in the
+//! background.
 
 pub(in crate::exec) mod coverage;
 mod explain;
@@ -41,12 +42,11 @@ pub async fn drop_snapshot(context: &Context, statement: DropSnapshot) -> Result
     removal::drop_snapshot(&context.backup(), statement).await.map(accepted)
 }
 
-/// ALTER SNAPSHOT.
 pub(in crate::exec) async fn alter_snapshot(context: &Context, statement: &AlterSnapshot) -> Result<Answer> {
     Ok(Answer::affected(hold::alter_snapshot(&context.backup(), statement).await?, ""))
 }
 
-/// `Query OK`, with what the client should know.
+/// `Query OK` with warnings.
 pub(in crate::exec) fn accepted(warnings: Vec<String>) -> Answer {
     Answer::Done(Done { warnings, ..Done::default() })
 }
@@ -73,7 +73,7 @@ pub async fn cancel(context: &Context, session: &Session, what: &Cancel) -> Resu
     cancel_job(context, session, what, JobKind::Backup).await
 }
 
-/// CANCEL BACKUP or RESTORE: the job of the database, if it is of this kind.
+/// CANCEL BACKUP or CANCEL RESTORE: cancels the database's running job if it is of this kind.
 pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kind: JobKind) -> Result<Answer> {
     let job = context.meta.view(|state| meant(state, session.database.as_deref(), what, kind))?;
     let message = context.meta.view(|state| cancel_text(state, job));
@@ -82,7 +82,7 @@ pub async fn cancel_job(context: &Context, session: &Session, what: &Cancel, kin
     Ok(Answer::ok())
 }
 
-/// The running job that a CANCEL means.
+/// The running job that a CANCEL refers to.
 fn meant(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> Result<JobId> {
     let database = state.database_or_current(what.database.as_deref(), current)?;
     let word = kind.name();
@@ -94,7 +94,7 @@ fn meant(state: &State, current: Option<&str>, what: &Cancel, kind: JobKind) -> 
     })
 }
 
-/// Whether a condition holds for a label. Labels are what they are: `s1` and `S1` are two, and so are `7` and `007`.
+/// Whether a label matches a condition. Labels compare exactly: `s1` differs from `S1`, and `7` from `007`.
 fn is_label(wanted: &RowCondition, label: &str) -> bool {
     match wanted.operator {
         RowOperator::Like => like_exactly(&wanted.value, label),

@@ -6,7 +6,6 @@ use coffer_fe_backup::repository::removal;
 use coffer_fe_meta::error::Result;
 use coffer_repo::PruneReport;
 
-/// The columns of the result.
 pub(crate) const PRUNE_COLUMNS: [&str; 5] = ["Action", "Path", "Objects", "Bytes", "Reason"];
 
 /// PRUNE REPOSITORY, or with `dry_run` EXPLAIN PRUNE REPOSITORY.

@@ -14,7 +14,7 @@ use coffer_proto::ids::BackendId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-/// Tasks listed in one cell.
+/// Maximum tasks listed in one cell.
 const MAX_LISTED: usize = 100;
 
 const COLUMNS: [&str; 25] = [
@@ -62,7 +62,7 @@ pub(in crate::exec) fn rows(
     Ok(set)
 }
 
-/// Whether SHOW BACKUP or SHOW RESTORE asks for a job under this label, which is all that their WHERE can ask for.
+/// Whether a label passes the WHERE of SHOW BACKUP or SHOW RESTORE, which can only test labels.
 pub(in crate::exec) fn is_wanted(filter: &RowFilter, label: &str) -> bool {
     filter.conditions.iter().all(|condition| super::is_label(condition, label))
 }
@@ -111,13 +111,14 @@ pub(super) fn type_name(incremental: bool) -> &'static str {
     if incremental { "INCREMENTAL" } else { "FULL" }
 }
 
-/// What was left out, and replicas that were passed over, those that are not in the record yet too.
+/// The job's warnings, plus those about skipped replicas that are not yet in its record.
 fn warnings(job: &BackupJob, progress: &JobProgress) -> String {
     let fresh = progress.passed_over.iter().filter(|text| !job.warnings.contains(text));
     job.warnings.iter().chain(fresh).map(String::as_str).collect::<Vec<_>>().join("; ")
 }
 
-/// `[db.t]`, `[db.t PARTITION (p1, p2)]`, joined by a comma; `[default_cluster:db.t]` for those who want it.
+/// Formats BackupObjs as comma-separated `[db.t]` or `[db.t PARTITION (p1, p2)]`; with `cluster`, as
+/// `[default_cluster:db.t]`.
 fn objects(database: &str, objects: &[(String, Vec<String>)], cluster: bool) -> String {
     let database = if cluster { format!("default_cluster:{database}") } else { database.to_owned() };
     let one = |(table, partitions): &(String, Vec<String>)| {
@@ -130,13 +131,13 @@ fn objects(database: &str, objects: &[(String, Vec<String>)], cluster: bool) -> 
     objects.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-/// The tasks of the current state that are not done, whether they run or wait.
+/// The unfinished tasks of the current state, running or queued.
 fn unfinished(
     job: &BackupJob,
     progress: &JobProgress,
     alive: impl Fn(BackendId) -> bool,
 ) -> Vec<(Key, Option<BackendId>)> {
-    // Nobody waits until links are removed.
+    // Omit unlink tasks, which the job does not wait for.
     let tasks = progress.tasks.iter().filter(|(key, _)| !matches!(key, Key::Unlink(_)));
     let tasks = tasks.map(|(key, task)| (*key, task.backend));
     match &job.state {
@@ -152,11 +153,11 @@ fn unfinished(
     }
 }
 
-/// The backends that alone have something of the backup, and are away: it waits for them.
+/// The dead backends that the backup waits for, because they hold a tablet that has no live replica.
 fn awaited(job: &BackupJob, alive: impl Fn(BackendId) -> bool) -> BTreeSet<BackendId> {
     let tablets = job.tables.iter().filter(|_| !job.metadata_only).flat_map(|table| table.tablets());
     let filled = tablets.filter(|(partition, _)| partition.visible_version > FIRST_VERSION);
-    // Asked once for each backend, whatever the number of tablets.
+    // Cache the liveness check, so that it runs once per backend rather than per tablet.
     let mut known = BTreeMap::new();
     let mut alive = |backend: BackendId| *known.entry(backend).or_insert_with(|| alive(backend));
     let lonely = filled.filter(|(_, tablet)| !tablet.replicas.iter().any(|backend| alive(*backend)));
@@ -192,12 +193,12 @@ fn files_done(job: &BackupJob, progress: &JobProgress) -> u64 {
     }
 }
 
-/// `NULL` for a time that has not come.
+/// Formats a time; NULL if it is not set yet.
 pub(in crate::exec) fn time(ms: u64) -> Option<String> {
     (ms > 0).then(|| text::time(ms))
 }
 
-/// `[OK]`, or the first cause.
+/// The Status cell: `[OK]`, or the job's error.
 pub(in crate::exec) fn status(error: Option<&JobError>) -> String {
     match error {
         None => "[OK]".to_owned(),
@@ -209,7 +210,7 @@ pub(in crate::exec) fn status(error: Option<&JobError>) -> String {
     }
 }
 
-/// The three lists about tasks.
+/// The three cells that list a job's unfinished tasks, their progress and their errors.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::exec) struct Cells {
     pub(in crate::exec) unfinished: String,
@@ -218,7 +219,7 @@ pub(in crate::exec) struct Cells {
 }
 
 impl Cells {
-    /// Of these tasks; one that waits for a backend that is away shows that.
+    /// Builds the cells for these tasks. A task that waits for a dead backend shows that as its error.
     pub(in crate::exec) fn of(context: &Context, open: &[(Key, Option<BackendId>)], progress: &JobProgress) -> Cells {
         let away = |backend: &BackendId| {
             let status = context.backends.status(*backend).filter(|status| !status.alive)?;
@@ -258,7 +259,7 @@ fn list(items: impl Iterator<Item = (Key, impl Display)>) -> String {
     items.take(MAX_LISTED).map(|(key, item)| format!("[{key}: {item}]")).collect::<Vec<_>>().join(", ")
 }
 
-/// How far the bytes are.
+/// The progress of a job's transfer, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::exec) struct Transfer {
     pub(in crate::exec) done: u64,
@@ -267,17 +268,17 @@ pub(in crate::exec) struct Transfer {
 }
 
 impl Transfer {
-    /// `progress` knows how fast they moved in the last seconds.
+    /// Takes the recent transfer rate from `progress`.
     pub(in crate::exec) fn new(done: u64, total: u64, progress: &JobProgress) -> Transfer {
         Transfer { done: done.min(total), total, bytes_per_second: progress.bytes_per_second }
     }
 
-    /// `12.345 MB/s`; `None` while nothing moves.
+    /// The rate, such as `12.345 MB/s`; `None` while nothing is being transferred.
     pub(in crate::exec) fn rate(&self) -> Option<String> {
         self.bytes_per_second.map(|rate| format!("{}/s", text::size(rate as u64)))
     }
 
-    /// Seconds; `None` when not known.
+    /// The estimated remaining time in seconds; `None` if unknown.
     pub(in crate::exec) fn time_left(&self, running: bool) -> Option<String> {
         let rate = self.bytes_per_second.filter(|_| running)?;
         Some(format!("{:.0} s", (self.total - self.done) as f64 / rate))

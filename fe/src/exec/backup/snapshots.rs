@@ -12,9 +12,9 @@ use coffer_repo::{Listed, Repository, SnapshotId, SnapshotInfo, SnapshotStatus, 
 use std::collections::BTreeMap;
 
 const REPOSITORY: &str = "the repository";
-/// The columns after `Status` in both forms.
+/// The columns after `Status`, in both the list and the detail form.
 const SUMMARY_COLUMNS: [&str; 5] = ["Type", "NewBytes", "ReusedBytes", "Hold", "Schedule"];
-/// The last columns of both forms.
+/// The last columns of both the list and the detail form.
 const HEALTH_COLUMNS: [&str; 2] = ["LastChecked", "LastVerified"];
 
 /// All snapshots, those of a label, or the details of one.
@@ -51,7 +51,7 @@ pub(in crate::exec) async fn rows(
     .await
 }
 
-/// The snapshots, followed by a row for each entry that may be one and cannot be read.
+/// The snapshot rows, followed by a row for each unreadable entry that may be a snapshot.
 fn with_strays((found, strays): (Vec<Listed>, Vec<Stray>)) -> RowSet {
     let mut set = list(found);
     for stray in strays {
@@ -89,7 +89,7 @@ fn list(found: Vec<Listed>) -> RowSet {
             (of(SnapshotStatus::Contested, false), "ERROR: more than one info file found".to_owned()),
         ];
         let mut rows: Vec<_> = rows.into_iter().filter(|(group, _)| !group.is_empty()).collect();
-        // What a cancelled or running job has there is of no interest beside a snapshot.
+        // Show an incomplete backup (cancelled or running) only if its label has no snapshot.
         if rows.is_empty() {
             rows.push((of(SnapshotStatus::Incomplete, false), "ERROR: No info file found".to_owned()));
         }

@@ -18,7 +18,7 @@ use coffer_proto::v1;
 use properties::JobProperties;
 
 const MAX_COMMENT_BYTES: usize = 1_024;
-/// Paths of one statement, in all its clauses.
+/// Maximum paths per statement, across all its clauses.
 const MAX_PATHS: usize = 1_000;
 
 pub(super) async fn run(context: &Context, session: &Session, statement: LoadStatement) -> Result<Answer> {
@@ -97,7 +97,7 @@ fn file_group(group: FileGroup, properties: &JobProperties) -> Result<(v1::FileG
     Ok((group, patterns))
 }
 
-/// Abort the transactions of the matching jobs; each job then stops by itself.
+/// Aborts the transactions of the matching jobs; each job then stops by itself.
 async fn cancel(
     context: &Context,
     session: &Session,
@@ -114,7 +114,7 @@ async fn cancel(
     for id in running {
         match context.loads.abort(id, show::USER_CANCEL).await {
             Ok(()) => cancelled += 1,
-            // It committed meanwhile.
+            // The job committed concurrently.
             Err(error) if error.kind() == ErrorKind::Conflict => {}
             Err(error) => return Err(error),
         }

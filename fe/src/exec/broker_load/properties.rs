@@ -1,7 +1,8 @@
-//! The PROPERTIES of a Broker Load and of its DATA INFILE clauses. Pure.
+//! The PROPERTIES of a Broker Load and of its DATA INFILE clauses. No I/O.
 //!
-//! Reader options may stand in either place, because Doris and StarRocks differ in that; the clause's own win. Backends
-//! check their values. An unknown property is refused, since it might change which rows are loaded.
+//! Reader options are accepted in either place, because Doris and StarRocks differ; the clause's options take
+//! precedence. Backends validate their values. An unknown property is refused, since it might change which rows are
+//! loaded.
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Properties;
@@ -9,10 +10,10 @@ use std::collections::HashMap;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-/// As in Doris.
+/// The default timeout, as in Doris.
 const DEFAULT_TIMEOUT_S: u32 = 14_400;
 const MAX_TIMEOUT_S: u32 = 259_200;
-/// One reader computes while the other waits for its next file.
+/// With two readers, one can process a file while the other waits for its next.
 const DEFAULT_READERS: usize = 2;
 const MAX_READERS: usize = 8;
 
@@ -35,7 +36,7 @@ const READER_OPTIONS: [&str; 16] = [
     "timezone",
     "trim_double_quotes",
 ];
-/// They only tune Doris or StarRocks.
+/// Properties that only tune Doris or StarRocks, and are ignored.
 const IGNORED: [&str; 7] = [
     "exec_mem_limit",
     "load_mem_limit",
@@ -45,10 +46,9 @@ const IGNORED: [&str; 7] = [
     "send_batch_parallelism",
     "use_new_load_scan_node",
 ];
-/// Accepted when false.
+/// Properties that are accepted only with the value false.
 const MUST_BE_OFF: [&str; 3] = ["partial_columns", "partial_update", "trim_space"];
 
-/// The properties of a job.
 #[derive(Debug)]
 pub(super) struct JobProperties {
     pub(super) timeout_s: u32,

@@ -12,7 +12,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::{NONE, time};
 use coffer_fe_sql::ast::{RowCondition, RowFilter, RowOperator};
 
-/// The reason of a job that CANCEL LOAD ended, as in Doris.
+/// The failure reason of a job ended by CANCEL LOAD, as in Doris.
 pub(super) const USER_CANCEL: &str = "user cancel";
 const COLUMNS: [&str; 19] = [
     "JobId",
@@ -45,7 +45,7 @@ pub(super) fn show(state: &State, rights: &Rights<'_>, database: &Database, want
     filter::apply(set, wanted)
 }
 
-/// The jobs on tables that the user may load into which meet the conditions on LABEL and STATE. Labels compare exactly.
+/// The jobs that match the LABEL (compared exactly) and STATE conditions, on tables that the user may load into.
 pub(super) fn jobs<'a>(
     state: &'a State,
     rights: &Rights<'_>,

@@ -13,7 +13,7 @@ fn scheme(path: &str) -> &str {
     path.split_once("://").map_or("file", |(scheme, _)| scheme)
 }
 
-/// Why the load would read with the server's own access, if it would. Only S3 with keys in the statement does not.
+/// Why the load would read with the server's own credentials. `None` only for S3 with keys in the statement.
 pub(in crate::exec) fn server_access(load: &BrokerLoad) -> Option<&'static str> {
     let given = |key| load.storage.iter().any(|(name, value)| s3::same_property(name, key) && !value.trim().is_empty());
     let has_keys = given("s3.access_key") && given("s3.secret_key");
@@ -21,8 +21,8 @@ pub(in crate::exec) fn server_access(load: &BrokerLoad) -> Option<&'static str> 
         scheme if s3::SCHEMES.contains(&scheme) => {
             (!has_keys).then_some("without s3.access_key and s3.secret_key, a load uses the server's credentials")
         }
-        // A user name proves nothing, and a client with a keytab falls back to the user of its process if the NameNode offers
-        // simple authentication.
+        // A user name is not authentication, and even with a keytab the client falls back to its process's user if the
+        // NameNode offers simple authentication.
         "hdfs" => Some("a load from HDFS can read with the server's identity"),
         _ => Some("a load from a path outside S3 reads the server's files"),
     })

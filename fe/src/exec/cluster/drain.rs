@@ -1,4 +1,4 @@
-//! DECOMMISSION BACKEND: refused at once when the others cannot take what is there. Pure.
+//! DECOMMISSION BACKEND, which is refused immediately if the remaining backends cannot host the replicas. No I/O.
 
 use coffer_fe_meta::command::{Command, DrainChange};
 use coffer_fe_meta::decommission::Lot;
@@ -6,7 +6,7 @@ use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_meta::state::State;
 use coffer_proto::ids::BackendId;
 
-/// Mark these backends, if the living others are enough for what is on them.
+/// The command that starts decommissioning these backends, if enough live backends remain for their replicas.
 pub(super) fn decommission(state: &State, named: Vec<BackendId>, alive: impl Fn(BackendId) -> bool) -> Result<Command> {
     match in_the_way(state, &named, alive) {
         Some(reason) => Err(Error::invalid(format!("the backends cannot be decommissioned: {reason}"))),
@@ -14,7 +14,7 @@ pub(super) fn decommission(state: &State, named: Vec<BackendId>, alive: impl Fn(
     }
 }
 
-/// Why the living backends that stay cannot take what is on these.
+/// Why the remaining live backends cannot host the replicas of `named`; `None` if they can.
 pub(in crate::exec) fn in_the_way(
     state: &State,
     named: &[BackendId],
@@ -37,7 +37,7 @@ pub(in crate::exec) fn in_the_way(
     ))
 }
 
-/// What it is, and the rest of the advice.
+/// Describes a partition for the error message. Also returns the closing words of the advice for that case.
 fn name_of(state: &State, lot: &Lot<'_>) -> (String, &'static str) {
     let table = lot.db.and_then(|db| state.table_by_id(db, lot.table));
     match table {

@@ -1,7 +1,7 @@
 //! ALTER SYSTEM ADD and DROP of frontends.
 //!
-//! Both write the catalog; Raft's members follow it ([`coffer_fe_raft::membership`]), also under the next leader when this one
-//! dies in between.
+//! Both only change the catalog. The leader, or its successor after a failure, then updates the Raft membership
+//! ([`coffer_fe_raft::membership`]).
 
 use crate::exec::answer::Answer;
 use crate::exec::context::Context;
@@ -21,7 +21,7 @@ pub(super) fn add(addresses: &[String], observer: bool) -> Result<Command> {
     Ok(Command::AddFrontends { addresses, observer, now_ms: now_ms() })
 }
 
-/// DROP FOLLOWER and DROP OBSERVER; returns when they are members no more.
+/// DROP FOLLOWER and DROP OBSERVER. Returns once the frontends have left the Raft membership.
 pub(super) async fn drop(context: &Context, addresses: &[String], observer: bool) -> Result<Answer> {
     let meta = &context.meta;
     let ids = meta.view(|state| find(state, addresses, observer))?;
@@ -55,7 +55,7 @@ fn find(state: &State, addresses: &[String], observer: bool) -> Result<Vec<NodeI
     addresses.iter().map(one).collect()
 }
 
-/// Which of these answer now.
+/// The frontends among `ids` that currently respond.
 async fn alive(context: &Context, ids: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let meta = &context.meta;
     let known: Vec<(NodeId, String)> = meta.view(|state| {

@@ -1,4 +1,4 @@
-//! ALTER SYSTEM: backends and brokers come and go, and brokers get limits.
+//! ALTER SYSTEM: adds and removes backends and brokers, and sets broker rate limits.
 
 pub(in crate::exec) mod drain;
 mod frontends;
@@ -21,10 +21,9 @@ const DROP_WARNING: &str = "It is highly NOT RECOMMENDED to use DROP BACKEND stm
                             backend. All data on this backend will be discarded permanently. If you insist, use DROPP \
                             instead of DROP";
 
-/// How long a new leader tries to reach the backends before those that it did not count as dead.
+/// How long a new leader tries to contact the backends before it treats the unreached ones as dead.
 const ACQUAINTED_WITHIN: Duration = Duration::from_secs(5);
 
-/// ALTER SYSTEM.
 pub(super) async fn alter_system(context: &Context, statement: AlterSystem) -> Result<Answer> {
     let command = match statement {
         AlterSystem::AddBackend(addresses) => {
@@ -69,7 +68,7 @@ pub(super) async fn alter_system(context: &Context, statement: AlterSystem) -> R
     Ok(Answer::ok())
 }
 
-/// The addresses in one spelling.
+/// Validates the addresses and normalizes them to "host:port".
 fn checked(addresses: &[String]) -> Result<Vec<String>> {
     addresses.iter().map(|address| host_and_port(address).map(|(host, port)| format!("{host}:{port}"))).collect()
 }

@@ -1,4 +1,4 @@
-//! SHOW PROC "/recovery": what a metadata recovery left for the operator to look at.
+//! SHOW PROC "/recovery": the problems left by a metadata recovery that need the operator's attention.
 
 use crate::exec::answer::{Answer, RowSet};
 use crate::exec::context::Context;
@@ -12,16 +12,14 @@ use futures::{StreamExt, stream};
 use std::collections::BTreeMap;
 
 const COLUMNS: [&str; 8] = ["Kind", "DbName", "TableName", "PartitionName", "BackendId", "TabletId", "Path", "Detail"];
-/// Backends that are asked at a time.
 const CONCURRENT_BACKENDS: usize = 16;
-/// Set-aside tablets that are listed per backend. One more row counts the others.
+/// Maximum set-aside tablets listed per backend. One more row counts the rest.
 const MAX_TABLETS_PER_BACKEND: usize = 1_000;
 
 type Row = Vec<Option<String>>;
-/// The names of the database and table of each partition, and the partition.
+/// Each partition's database name, table name and record.
 type Names<'a> = BTreeMap<PartitionId, (&'a str, &'a str, &'a Partition)>;
 
-/// Whether SHOW PROC asks for this page.
 pub(in crate::exec) fn is_path(path: &str) -> bool {
     path.trim().trim_matches('/') == "recovery"
 }
@@ -60,7 +58,7 @@ pub(in crate::exec) async fn show(context: &Context) -> Result<Answer> {
     Ok(Answer::Rows(set))
 }
 
-/// The partitions from before the recovery with a tablet that all its backends report as missing, bad or behind.
+/// Partitions that predate the recovery and have a tablet whose replicas are all missing, bad or behind.
 fn unreadable(context: &Context, state: &State, names: &Names<'_>) -> Vec<PartitionId> {
     let is_unreadable = |partition: &&Partition| {
         let lacks = |tablet: &Tablet, backend: &BackendId| match context.backends.replica(tablet.id, *backend) {

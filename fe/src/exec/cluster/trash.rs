@@ -1,6 +1,6 @@
-//! ADMIN CLEAN TRASH: backends empty their trash at once, instead of when what lies there is old enough.
+//! ADMIN CLEAN TRASH: backends empty their trash immediately instead of waiting for it to expire.
 //!
-//! What a kill -9 in the middle leaves in a trash goes later, or when it is asked for again.
+//! Files left by a crash during the cleanup are removed when they expire or when the statement is repeated.
 
 use super::find_backends;
 use crate::exec::answer::Answer;
@@ -11,10 +11,10 @@ use coffer_proto::v1;
 use coffer_proto::v1::task::Work;
 use std::time::Duration;
 
-/// A backend that takes longer goes on without being waited for.
+/// How long to wait for a backend. A slower one continues in the background.
 const EMPTY_WITHIN: Duration = Duration::from_secs(300);
 
-/// Have these backends empty their trash; none: all that live.
+/// Tells the named backends to empty their trash, or all live backends if none are named.
 pub(in crate::exec) async fn clean(context: &Context, named: &[String]) -> Result<Answer> {
     let backends = match named.is_empty() {
         true => context.meta.view(|state| state.backends.keys().copied().collect::<Vec<_>>()),

@@ -1,7 +1,7 @@
-//! ALTER TABLE: columns come, go, are widened and renamed; indexes; comments. Pure.
+//! Plans ALTER TABLE for columns (add, drop, widen, rename), indexes and comments. No I/O.
 //!
-//! No file is written again: a column remembers its past (`coffer_table::past`), and backends read files of any age under the
-//! columns that the table has now. What would need the rows in another order, or in other tablets, is refused.
+//! No file is rewritten: each column records its history (`coffer_table::past`), and backends read files of any age
+//! with the current schema. Changes that would reorder rows or move them between tablets are refused.
 
 use super::{columns, model};
 use coffer_fe_meta::catalog::table::Table;
@@ -11,8 +11,8 @@ use coffer_fe_schema::indexes;
 use coffer_fe_sql::ast::{ColumnChange, Index, Place, Properties};
 use coffer_table::{Aggregate, Column, ColumnType, Model, Schema};
 
-/// The columns after some changes, and the properties that change with them. `now_us`: what CURRENT_TIMESTAMP is for rows that
-/// are there.
+/// The schema after `changes`, and the properties that change with it. `now_us` is the CURRENT_TIMESTAMP value for
+/// existing rows.
 pub(super) fn changed(table: &Table, changes: &[ColumnChange], now_us: i64) -> Result<(Schema, Properties)> {
     let mut altered = Altered { table, schema: table.schema.clone(), properties: table.properties.clone(), now_us };
     changes.iter().try_for_each(|change| altered.change(change))?;
@@ -57,7 +57,7 @@ impl Altered<'_> {
         }
     }
 
-    /// Where rows go is said by columns that stay as they are.
+    /// Refuses a change to a partition or distribution column, since those determine where rows are stored.
     fn places_no_rows(&self, name: &str, what: &str) -> Result<()> {
         let is = |names: &[String]| names.iter().any(|other| other.eq_ignore_ascii_case(name));
         let kind = match (is(&self.table.partition_columns), is(&self.table.bucket_columns)) {
@@ -116,7 +116,7 @@ impl Altered<'_> {
                 "column '{name}' is NOT NULL and has no DEFAULT: existing rows would have no value"
             )));
         }
-        // Rows with equal keys become one sooner or later: what they add up to must not depend on when.
+        // Rows with equal keys are merged at an unspecified time, and their sum must not depend on when.
         let is_zero = |value: &String| value.trim().parse::<f64>().is_ok_and(|value| value == 0.0);
         if column.aggregate == Some(Aggregate::Sum) && !value.as_ref().is_none_or(is_zero) {
             return Err(Error::invalid(format!("the DEFAULT of column '{name}', which is a SUM, must be 0 or NULL")));
@@ -126,7 +126,7 @@ impl Altered<'_> {
         Ok(())
     }
 
-    /// The position of a value column that goes to this place.
+    /// The index of a value column at `place`. `same` is the index for `Place::Same`.
     fn place(&self, place: &Place, same: usize) -> Result<usize> {
         let at = match place {
             Place::Same => same,
@@ -236,7 +236,7 @@ impl Altered<'_> {
         if before.key {
             return Err(Error::not_supported("moving key columns is not supported"));
         }
-        // Where it goes is counted without it.
+        // Remove the column first, so that its new position is counted without it.
         let column = self.schema.columns.remove(at);
         let to = self.place(place, at).inspect_err(|_| self.schema.columns.insert(at, column.clone()))?;
         self.schema.columns.insert(to, column);
@@ -244,7 +244,7 @@ impl Altered<'_> {
     }
 }
 
-/// Whether every value of a type is one of another, in the same order.
+/// Whether every value of `from` is also a value of `to`, with the same ordering.
 fn widens(from: ColumnType, to: ColumnType) -> bool {
     use ColumnType::{
         BigInt, Binary, Char, Date, DateTime, Decimal, Double, Float, Int, LargeInt, SmallInt, String, TinyInt, Varchar,
@@ -263,7 +263,7 @@ fn widens(from: ColumnType, to: ColumnType) -> bool {
     }
 }
 
-/// The properties that change with a new index; `None`: it is there already, and that is fine.
+/// The property changes that add an index; `None` if it exists and `if_not_exists` is set.
 pub(super) fn with_index(table: &Table, index: &Index, if_not_exists: bool) -> Result<Option<Properties>> {
     let there = indexes::read(&table.properties);
     if if_not_exists && there.iter().any(|(_, known)| known.name.eq_ignore_ascii_case(&index.name)) {
@@ -275,7 +275,7 @@ pub(super) fn with_index(table: &Table, index: &Index, if_not_exists: bool) -> R
     Ok(Some(indexes::difference(&indexes::only(&table.properties), &kept)))
 }
 
-/// The properties that change without an index; `None`: there is none of that name.
+/// The property changes that drop an index; `None` if there is no such index.
 pub(super) fn without_index(table: &Table, name: &str) -> Option<Properties> {
     let key = indexes::read(&table.properties).into_iter().find(|(_, known)| known.name.eq_ignore_ascii_case(name))?.0;
     Some(Properties::from([(key, String::new())]))

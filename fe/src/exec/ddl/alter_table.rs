@@ -1,7 +1,7 @@
-//! ALTER TABLE: what each change becomes; partitions are planned in `partition`, columns and indexes in `alter`.
+//! Turns ALTER TABLE into commands. Partitions are planned in `partition`, columns and indexes in `alter`.
 //!
-//! The statement is planned against a copy of the state, and one command says what becomes of it; `apply` checks again what
-//! may have changed meanwhile. A crash before the command is in the log leaves nothing.
+//! The statement is planned against a copy of the state and proposed as one command. `apply` rechecks anything that may
+//! have changed since. A crash before the command is logged has no effect.
 
 use super::alter::{changed, with_index, without_index};
 use super::{chosen_partitions, noted, partition, settled, table_not_view};
@@ -129,7 +129,7 @@ pub async fn alter_table_set(
     Ok(told(note))
 }
 
-/// Whether a table can have these properties beside those it has; `most`: dynamic partitions at once.
+/// Validates new properties together with a table's existing ones. `most` limits its number of dynamic partitions.
 fn check_set(database: &Database, table: &Table, properties: &Properties, most: u64) -> Result<()> {
     let mut merged = table.properties.clone();
     merged.extend(properties.iter().map(|(key, value)| (key.clone(), value.clone())));
@@ -177,7 +177,7 @@ fn check_set(database: &Database, table: &Table, properties: &Properties, most: 
     }
 }
 
-/// Done, with what is to be said about it.
+/// Success with an optional warning.
 fn told(note: Option<String>) -> Answer {
     Answer::Done(Done { warnings: note.into_iter().collect(), ..Done::default() })
 }

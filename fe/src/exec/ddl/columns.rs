@@ -8,9 +8,9 @@ use coffer_table::types::MAX_STRING_BYTES;
 use coffer_table::value::read_value;
 use coffer_table::{Aggregate, Column, ColumnType, Model, Schema};
 
-/// Columns that become keys when the statement does not say.
+/// Maximum number of key columns when the statement names none.
 const DEFAULT_KEY_COLUMNS: usize = 3;
-/// And no more than so many bytes of them.
+/// Maximum total width of the default key columns.
 const DEFAULT_KEY_BYTES: usize = 36;
 
 /// The schema of a new table, key columns first.
@@ -45,7 +45,7 @@ pub(super) fn schema(statement: &CreateTable) -> Result<Schema> {
     for (at, column) in columns.iter_mut().enumerate() {
         column.key = at < keys;
         column.nullable &= !(column.key && model == Model::Primary);
-        // Older releases of Doris and StarRocks print what UNIQUE KEY implies.
+        // Older releases of Doris and StarRocks print the REPLACE that UNIQUE KEY implies; drop it.
         column.aggregate.take_if(|aggregate| model.replaces_rows() && *aggregate == Aggregate::Replace && at >= keys);
     }
     let schema = Schema { columns, model, past: coffer_table::Past::default() };
@@ -53,7 +53,7 @@ pub(super) fn schema(statement: &CreateTable) -> Result<Schema> {
     Ok(schema)
 }
 
-/// What a column must be whatever table it is in.
+/// Validates a column independently of its table.
 pub(super) fn check(column: &Column) -> Result<()> {
     check_type(column)?;
     check_default(column)?;
@@ -82,7 +82,6 @@ fn check_type(column: &Column) -> Result<()> {
     }
 }
 
-/// A DEFAULT must be a value of its column.
 fn check_default(column: &Column) -> Result<()> {
     let Some(default) = column.default_at(0) else { return Ok(()) };
     read_value(column, &default).map(drop).map_err(|error| {
@@ -91,7 +90,7 @@ fn check_default(column: &Column) -> Result<()> {
     })
 }
 
-/// Whether rows can be sorted by a column of this type.
+/// Refuses a key column whose type is floating-point or cannot be sorted.
 pub(super) fn check_key(column: &Column) -> Result<()> {
     let name = &column.name;
     match column.kind {
@@ -105,7 +104,7 @@ pub(super) fn check_key(column: &Column) -> Result<()> {
     }
 }
 
-/// Keys are the first columns of the table, in order.
+/// Checks that the named keys are the table's first columns, in order, and returns their number.
 fn named_keys(columns: &[Column], named: &[String]) -> Result<usize> {
     if named.is_empty() {
         return Err(Error::invalid("a key needs at least one column"));
@@ -129,7 +128,7 @@ fn named_keys(columns: &[Column], named: &[String]) -> Result<usize> {
     Ok(named.len())
 }
 
-/// The first columns that can be keys: at most three and 36 bytes; a VARCHAR is the last. There may be none.
+/// The number of default key columns (possibly 0): the leading sortable ones, up to three, 36 bytes or a VARCHAR.
 fn default_keys(columns: &[Column]) -> usize {
     let (mut keys, mut bytes) = (0, 0);
     for column in columns {

@@ -41,7 +41,7 @@ pub async fn create_database(
     }
 }
 
-/// DROP DATABASE: into the recycle bin, or with FORCE for good.
+/// DROP DATABASE: moves it to the recycle bin, or with FORCE drops it permanently.
 pub async fn drop_database(
     context: &Context,
     session: &mut Session,
@@ -73,8 +73,8 @@ pub async fn drop_database(
     Ok(Answer::Done(done))
 }
 
-/// A restore into a database that is dropped by force ends with it; a warning says so. A backup may be all that is to remain of
-/// the data: it gets a moment to finish, and one that runs on keeps the database from being dropped.
+/// Ends the running job of a database that is dropped with FORCE. A restore is cancelled with a warning. A backup may
+/// be the last copy of the data, so it gets a moment to finish and otherwise blocks the drop.
 async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
     let Some(job) = context.meta.view(|state| state.running_job(db)) else { return Ok(None) };
     let may_finish = match job.kind {
@@ -98,7 +98,6 @@ async fn end_job(context: &Context, db: DbId) -> Result<Option<String>> {
     Ok(Some(format!("restore job {} with label {} is cancelled", job.id, job.label)))
 }
 
-/// ALTER DATABASE ... SET PROPERTIES.
 pub(in crate::exec) async fn set_database(context: &Context, name: &str, properties: &Properties) -> Result<Answer> {
     let properties = checked(properties)?;
     let db = context.meta.view(|state| state.database(name).map(|database| database.id))?;
@@ -132,7 +131,7 @@ pub(in crate::exec) async fn alter_database_if(
     Ok(Answer::ok())
 }
 
-/// Validates the properties of a database. The two that close it are stored in lower case, so that no spelling is ignored.
+/// Validates a database's properties. Lowercases `read_only` and `standby`, so that every spelling takes effect.
 fn checked(given: &Properties) -> Result<Properties> {
     properties::for_database(given)?;
     let check = |(key, value): (&String, &String)| {
@@ -148,7 +147,7 @@ fn checked(given: &Properties) -> Result<Properties> {
     given.iter().map(check).collect()
 }
 
-/// ALTER DATABASE ... RENAME. Views that name it follow.
+/// ALTER DATABASE ... RENAME. Also rewrites the views that refer to the database.
 pub(in crate::exec) async fn rename_database(
     context: &Context,
     session: &mut Session,
@@ -158,7 +157,7 @@ pub(in crate::exec) async fn rename_database(
     coffer_fe_sql::names::check_not_reserved(to)?;
     let state = context.meta.view(State::clone);
     let db = state.database(name)?.id;
-    // A database in the recycle bin that had the same name means itself.
+    // Skip views in a dropped database of the same name, since they refer to that database.
     let means_it =
         |db: DbId| state.databases.contains_key(&db) || state.bin.get(&db.0).is_none_or(|one| one.what.name() != name);
     let views = Some(coffer_fe_sql::view_text::new_texts(&state, (name, to), means_it));

@@ -1,7 +1,7 @@
-//! Databases and tables: check the statement against a view of the state, propose one command.
+//! DDL for databases and tables: check the statement against a view of the state, then propose one command.
 //!
-//! Everything that needs no state is checked here; what may change between the view and the log is checked again by
-//! `apply`. A crash before the command is in the log leaves nothing; backends hear of tablets only with their first rows.
+//! All stateless checks happen here. `apply` rechecks anything that may change before the command is logged. A crash
+//! before that has no effect, since backends learn of a tablet only with its first rows.
 
 mod alter;
 mod alter_table;
@@ -63,7 +63,7 @@ pub async fn create_table(context: &Context, session: &Session, statement: &Crea
     }
 }
 
-/// The database of a new table, and whether its name is taken. A table that may still be dropped by its abort is an error.
+/// The new table's database, and whether its name is taken. Fails if an unfinished CREATE TABLE AS SELECT holds it.
 pub(in crate::exec) fn place_of(context: &Context, session: &Session, name: &ObjectName) -> Result<(DbId, bool)> {
     context.meta.view(|state| {
         let database = state.database_or_current(name.database.as_deref(), session.database.as_deref())?;
@@ -72,7 +72,7 @@ pub(in crate::exec) fn place_of(context: &Context, session: &Session, name: &Obj
     })
 }
 
-/// EXPLAIN CREATE TABLE: fails as CREATE TABLE would in a database without that table, and answers its warnings.
+/// EXPLAIN CREATE TABLE: fails as CREATE TABLE would if the name were free, and otherwise returns its warnings.
 pub(in crate::exec) fn explain_create(context: &Context, session: &Session, statement: &CreateTable) -> Result<Answer> {
     let (named, current) = (statement.table.database.as_deref(), session.database.as_deref());
     let db =
@@ -92,10 +92,10 @@ pub(in crate::exec) fn new_table(
     let name = &statement.table.name;
     let mut plan = Plan::new(statement, context.config.default_buckets.get_u32())?;
     dynamic::check_number(&plan.properties, context.config.max_dynamic_partition_num.get())?;
-    // Counting takes a while in a large catalog; changes go on meanwhile.
+    // Use a copy of the state, so that counting replicas in a large catalog does not block changes.
     let state = context.meta.view(State::clone);
     let mut places = living(&context.backends, &state);
-    // What the database says counts as if the table said it.
+    // The database's replica count is the default for its tables.
     let usual = state.databases.get(&db).map(|database| properties::for_database(&database.properties)).transpose()?;
     plan.replication_num = plan.replication_num.or(usual.flatten());
     let replicas = plan.replicas(context.config.default_replication_num.get_u32(), places.len())?;
@@ -133,7 +133,7 @@ pub(in crate::exec) fn new_table(
     Ok((new, plan.note.into_iter().chain(few).collect()))
 }
 
-/// What is said about a table that got fewer replicas than usual, because there are too few backends.
+/// The warning for a table that got fewer replicas than the default, because too few backends are alive.
 fn few_replicas(by_default: bool, replicas: u32, usual: u32) -> Option<String> {
     let few = by_default && replicas < usual;
     few.then(|| {
@@ -144,7 +144,7 @@ fn few_replicas(by_default: bool, replicas: u32, usual: u32) -> Option<String> {
     })
 }
 
-/// Where the group of a new table lies, if it has one and that has partitions.
+/// The placement of a new table's colocation group, if it has a group that already has partitions.
 fn colocated(state: &State, db: DbId, plan: &Plan, replicas: u32) -> Result<Option<Placement>> {
     let (Some(group), Some(database)) = (plan.properties.get(COLOCATE_WITH), state.databases.get(&db)) else {
         return Ok(None);
@@ -159,27 +159,27 @@ fn colocated(state: &State, db: DbId, plan: &Plan, replicas: u32) -> Result<Opti
     Ok(colocate::places(database, group))
 }
 
-/// The partitions of the first table of a group lie as its first partition.
+/// For the first table of a colocation group, the placement of its first partition, which the others share.
 fn shared_place(plan: &Plan, made: &[NewPartition]) -> Option<Placement> {
     plan.properties.contains_key(COLOCATE_WITH).then(|| made.first().map(|first| first.placement.clone())).flatten()
 }
 
-/// A CREATE TABLE that is right in itself.
+/// A CREATE TABLE that has passed all stateless checks.
 pub(super) struct Plan {
     pub(super) schema: Schema,
     pub(super) partition_columns: Vec<String>,
     pub(super) bucket_columns: Vec<String>,
     pub(super) buckets: u32,
-    /// LIST instead of RANGE.
+    /// Whether the table is partitioned by LIST rather than RANGE.
     pub(super) list: bool,
-    /// Replicas of partitions that say so themselves.
+    /// Replica counts of the partitions that set their own, by name.
     pub(super) own_replicas: BTreeMap<String, u32>,
-    /// Buckets of the partitions that are made ahead of time, by name.
+    /// Bucket counts of the initial dynamic partitions, by name.
     pub(super) own_buckets: BTreeMap<String, u32>,
     pub(super) ranges: Vec<(String, Option<KeyRange>)>,
     pub(super) replication_num: Option<u32>,
     pub(super) properties: Properties,
-    /// What the client is told.
+    /// A warning for the client.
     pub(super) note: Option<String>,
 }
 
@@ -265,7 +265,7 @@ impl Plan {
         self.own_buckets.get(partition).copied().unwrap_or(self.buckets)
     }
 
-    /// As the statement says, else the default as far as there are backends.
+    /// The statement's replica count, else the default capped at the number of live backends.
     fn replicas(&self, default: u32, alive: usize) -> Result<u32> {
         let replicas =
             self.replication_num.unwrap_or_else(|| default.min(u32::try_from(alive).unwrap_or(default)).max(1));
@@ -273,7 +273,7 @@ impl Plan {
     }
 }
 
-/// What partitions have that the table does not say.
+/// Per-partition overrides of the table's replica and bucket counts.
 #[derive(Default)]
 struct Own {
     replicas: BTreeMap<String, u32>,
@@ -284,7 +284,7 @@ impl Own {
     fn read(&mut self, by: &coffer_fe_sql::ast::PartitionBy, ranges: &[(String, KeyRange)]) -> Result<()> {
         for def in by.partitions.iter().filter(|def| !def.properties.is_empty()) {
             let Some(replicas) = properties::for_partition(&def.properties)? else { continue };
-            // Those of FROM ... TO ... have names of their own; the properties are for all of them.
+            // A FROM ... TO ... definition has no name, and its properties apply to all the partitions.
             let named = |name: &&String| def.name.is_empty() || **name == def.name;
             let names = ranges.iter().map(|(name, _)| name).filter(named);
             self.replicas.extend(names.map(|name| (name.clone(), replicas)));
@@ -292,7 +292,7 @@ impl Own {
         Ok(())
     }
 
-    /// The partitions that the scheduler would make at once.
+    /// Adds the dynamic partitions that the scheduler would create immediately.
     fn ahead(
         &mut self,
         spec: &spec::Spec,
@@ -342,7 +342,8 @@ fn bucket_columns(named: &[String], schema: &Schema, table: &str) -> Result<Vec<
     Ok(found)
 }
 
-/// DROP TABLE: into the recycle bin, or with FORCE for good. Backends drop the files once nothing claims them.
+/// DROP TABLE: moves it to the recycle bin, or with FORCE drops it permanently. Backends delete the files once nothing
+/// refers to them.
 pub async fn drop_table(
     context: &Context,
     session: &Session,
@@ -364,7 +365,7 @@ pub async fn drop_table(
             context.meta.propose(command).await?;
             Ok(Answer::ok())
         }
-        // No table of that name is there when a view has it; dump programs go on with DROP VIEW.
+        // A view of that name counts as a missing table, because dump programs follow with DROP VIEW.
         Err(error) if if_exists && [number::UNKNOWN_TABLE, number::NOT_OF_THAT_KIND].contains(&error.number()) => {
             Ok(noted(&error))
         }
@@ -372,7 +373,7 @@ pub async fn drop_table(
     }
 }
 
-/// A table by name; a view of that name is told apart.
+/// Finds a table by name, with a specific error if the name belongs to a view.
 pub(in crate::exec) fn table_not_view<'a>(
     state: &'a State,
     name: &ObjectName,
@@ -392,7 +393,7 @@ pub(in crate::exec) fn table_not_view<'a>(
     found
 }
 
-/// Wait a while until the loads of what is about to be dropped can be seen; what is not seen then is refused by `apply`.
+/// Waits briefly for the loads of an object about to be dropped to become visible. `apply` handles any that remain.
 pub(in crate::exec) async fn settled(
     context: &Context,
     (db, table): (DbId, Option<TableId>),
@@ -409,7 +410,7 @@ pub(in crate::exec) async fn settled(
     wait_briefly(context, is_settled).await;
 }
 
-/// Until the state is as wanted, or for as long as a statement may keep its client waiting.
+/// Waits until `is_wanted` holds, or for at most 10 seconds.
 async fn wait_briefly(context: &Context, is_wanted: impl Fn(&State) -> bool) {
     const WAIT: Duration = Duration::from_secs(10);
     let mut applied = context.meta.applied();
@@ -451,7 +452,7 @@ pub async fn truncate_table(
     Ok(Answer::ok())
 }
 
-/// The partitions with these names; all of them without names.
+/// The named partitions, or all partitions if `names` is empty.
 pub(crate) fn chosen_partitions<'a>(
     table: &'a Table,
     names: &[String],
@@ -463,7 +464,7 @@ pub(crate) fn chosen_partitions<'a>(
     names.iter().map(find).collect()
 }
 
-/// What IF [NOT] EXISTS makes of an error.
+/// Turns an error into a warning, for IF [NOT] EXISTS.
 pub(in crate::exec) fn noted(error: &Error) -> Answer {
     Answer::Done(Done { affected: 0, warnings: vec![error.message().to_owned()], info: String::new() })
 }

@@ -1,9 +1,9 @@
-//! What a key model asks of the columns of CREATE TABLE. Pure.
+//! The constraints that a key model puts on the columns of CREATE TABLE. No I/O.
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_table::{Aggregate, Column, Model, Schema};
 
-/// Value columns of AGGREGATE KEY tables have an aggregation that their type takes, all others have none.
+/// Checks that only value columns of AGGREGATE KEY tables have an aggregation, and that each has one fit for its type.
 pub(super) fn check_columns(schema: &Schema) -> Result<()> {
     schema.columns.iter().try_for_each(|column| check_column(schema.model, column))
 }
@@ -35,7 +35,7 @@ fn check_column(model: Model, column: &Column) -> Result<()> {
     }
 }
 
-/// Makes a column decide which of the rows with equal keys stays. A key column is equal in all of them and decides nothing.
+/// Marks the sequence column, which decides which of the rows with equal keys wins. No effect if it is a key column.
 pub(super) fn set_sequence(schema: &mut Schema, name: &str) -> Result<()> {
     let at =
         schema.index_of(name).ok_or_else(|| Error::invalid(format!("the sequence column '{name}' does not exist")))?;
@@ -47,7 +47,7 @@ pub(super) fn set_sequence(schema: &mut Schema, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Rows with equal keys must meet in one tablet: partitions and buckets are chosen by key columns alone.
+/// Checks that partition and bucket columns are key columns, so that rows with equal keys land in the same tablet.
 pub(super) fn check_placement(schema: &Schema, partition: &[String], bucket: &[String]) -> Result<()> {
     if schema.model.is_duplicate() {
         return Ok(());

@@ -18,7 +18,6 @@ use coffer_proto::ids::DbId;
 use coffer_stdx::time::now_ms;
 use coffer_table::KeyRange;
 
-/// ADD PARTITION.
 pub(super) async fn add(
     context: &Context,
     state: &State,
@@ -38,7 +37,6 @@ pub(super) async fn add(
     Ok(Answer::ok())
 }
 
-/// DROP PARTITION.
 pub(super) async fn drop(
     context: &Context,
     database: &Database,
@@ -67,7 +65,6 @@ pub(super) async fn drop(
     Ok(Answer::ok())
 }
 
-/// RENAME PARTITION.
 pub(super) fn renamed(db: DbId, table: &Table, name: &str, to: &str) -> Result<Definition> {
     let found = table.partition(name).map(|partition| partition.id);
     if found.is_none() && !table.partition_columns.is_empty() {
@@ -77,7 +74,7 @@ pub(super) fn renamed(db: DbId, table: &Table, name: &str, to: &str) -> Result<D
     Ok(Definition::RenamePartition { db, table: table.id, partition, name: to.to_owned() })
 }
 
-/// More replicas for partitions of these names, or for all; only as many as there are backends for.
+/// Raises the replica count of the named partitions, or of all. The count cannot exceed the number of live backends.
 pub(super) fn more_replicas(
     context: &Context,
     state: &State,
@@ -96,7 +93,7 @@ fn same_name(partition: &str) -> Error {
     Error::already_exists(format!("Duplicate partition name {partition}")).numbered(number::SAME_PARTITION)
 }
 
-/// The scheduler of dynamic partitions makes and drops those of its tables.
+/// Refuses manual partition changes on a table with dynamic partitions.
 fn refuse_dynamic(table: &Table) -> Result<()> {
     if !crate::exec::dynamic::is_on(&table.properties) {
         return Ok(());

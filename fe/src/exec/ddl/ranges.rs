@@ -7,7 +7,7 @@ use coffer_fe_sql::ast::{BoundText, PartitionBy, PartitionDef, PartitionValues};
 use coffer_table::list::is_list_key;
 use coffer_table::{Bound, ColumnType, KeyRange, ListValue, Scalar, Schema};
 
-/// The partition columns as the schema writes them.
+/// The partition columns, spelled as in the schema.
 pub(super) fn columns(by: &PartitionBy, schema: &Schema, table: &str) -> Result<Vec<String>> {
     if by.columns.is_empty() {
         return Err(Error::invalid("PARTITION BY needs at least one column"));
@@ -39,7 +39,7 @@ pub(super) fn ranges(by: &PartitionBy, kinds: &[ColumnType]) -> Result<Vec<(Stri
     added(&by.partitions, by.list, &[], kinds)
 }
 
-/// Names and ranges of partitions that join others.
+/// Names and ranges of partitions that are added to `existing`.
 pub(super) fn added(
     defs: &[PartitionDef],
     list: bool,
@@ -49,7 +49,7 @@ pub(super) fn added(
     if existing.len() + defs.len() > limits::MAX_PARTITIONS_PER_TABLE {
         return Err(Error::limit(format!("a table has at most {} partitions", limits::MAX_PARTITIONS_PER_TABLE)));
     }
-    // Upper bounds first: they are the lower bounds of LESS THAN.
+    // Collect the upper bounds first, since they are the lower bounds of LESS THAN partitions.
     let mut sorted: Vec<Vec<Bound>> = existing.iter().map(|(_, range)| range.upper.clone()).collect();
     for def in defs.iter().filter(|_| !list) {
         if let PartitionValues::LessThan(upper) | PartitionValues::Range { upper, .. } = &def.values {
@@ -168,7 +168,7 @@ fn no_shared_key(existing: &[(String, KeyRange)], new: &[(String, KeyRange)], ki
     Ok(())
 }
 
-/// A bound per column; those left out are the smallest.
+/// Parses one bound per column. Omitted columns get the minimum value.
 fn key(partition: &str, texts: &[BoundText], kinds: &[ColumnType]) -> Result<Vec<Bound>> {
     if texts.is_empty() || texts.len() > kinds.len() {
         return Err(Error::invalid(format!(
@@ -203,7 +203,7 @@ fn no_overlap(existing: &[(String, KeyRange)], new: &[(String, KeyRange)], kinds
         if !first.0.1.overlaps(&second.0.1) {
             continue;
         }
-        // The one that is added is at fault; of two, the later one.
+        // Blame the new partition or, if both are new, the later one.
         let ((name, range), (other, theirs)) = if second.1 { (second.0, first.0) } else { (first.0, second.0) };
         return Err(Error::invalid(format!(
             "Range {} of partition {name} is intersected with range: {} of partition {other}",

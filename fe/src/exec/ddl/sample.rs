@@ -25,7 +25,7 @@ pub(crate) fn create_table(name: &str, columns: &[(&str, ColumnType)]) -> Create
     }
 }
 
-/// Bounds; `MAX` is MAXVALUE.
+/// Partition bounds, where `"MAX"` stands for MAXVALUE.
 pub(crate) fn bounds(values: &[&str]) -> Vec<BoundText> {
     values
         .iter()
@@ -33,7 +33,6 @@ pub(crate) fn bounds(values: &[&str]) -> Vec<BoundText> {
         .collect()
 }
 
-/// VALUES LESS THAN.
 pub(crate) fn less_than(name: &str, upper: &[&str]) -> PartitionDef {
     PartitionDef {
         name: name.to_owned(),
@@ -48,7 +47,6 @@ pub(crate) fn between(name: &str, lower: &[&str], upper: &[&str]) -> PartitionDe
     PartitionDef { name: name.to_owned(), values, properties: Properties::new() }
 }
 
-/// PARTITION BY RANGE.
 pub(crate) fn partition_by(columns: &[&str], partitions: Vec<PartitionDef>) -> PartitionBy {
     PartitionBy { list: false, columns: columns.iter().map(|name| (*name).to_owned()).collect(), partitions }
 }

@@ -1,4 +1,4 @@
-//! HELP and the files it is made of.
+//! Tests of HELP and its source files.
 
 use super::*;
 use coffer_fe_sql::ast::{
@@ -56,7 +56,7 @@ fn answers_have_the_shapes_that_clients_know() {
 
 #[test]
 fn every_category_has_several_topics() {
-    // A client takes three columns and one row for a topic.
+    // A client interprets a result with three columns and one row as a topic.
     for category in categories() {
         assert!(category_rows(category).rows.len() > 1, "{category}");
     }
@@ -64,7 +64,7 @@ fn every_category_has_several_topics() {
 
 #[test]
 fn every_file_of_the_reference_is_built_in_and_complete() {
-    // Asked at run time: a cached test may run in another checkout than it was built in.
+    // Read the variable at run time, because a cached test binary may run in a different checkout.
     let dir = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("../docs/sql");
     let index = std::fs::read_to_string(dir.join("../README.md")).unwrap();
     let mut files = 0;
@@ -84,7 +84,7 @@ fn every_file_of_the_reference_is_built_in_and_complete() {
     assert_eq!((files, TOPICS.len()), (FILES.len(), FILES.len()));
 }
 
-/// Statements in the SQL examples of a file, with what follows `sql` on the fence.
+/// The statements in a file's SQL examples, each with the text after `sql` on its code fence.
 fn examples(text: &str) -> Vec<(String, String)> {
     let Some((_, section)) = text.split_once("\n## Example\n") else { return Vec::new() };
     let blocks = section.split("```sql").skip(1).map(|block| block.split("```").next().unwrap_or_default());
@@ -117,7 +117,7 @@ fn examples_are_statements_of_their_topic() {
     }
 }
 
-/// The topic that tells about a statement. No statement is without one.
+/// The help topic that documents a statement. The exhaustive match ensures that every statement has one.
 fn topic_of(statement: &Statement) -> &'static str {
     match statement {
         Statement::Query(_) => "SELECT",

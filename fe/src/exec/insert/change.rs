@@ -22,20 +22,20 @@ use coffer_table::{ColumnType, Comparison, Condition, Predicate, Router, Schema}
 use futures::{StreamExt, TryStreamExt};
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-/// Rows up to which a DELETE lists its keys. Every read compares with the list until compaction applies it.
+/// Maximum rows for which a DELETE lists its keys. Every read compares with the list until compaction applies it.
 const MAX_LISTED_ROWS: u64 = 1_024;
-/// Bytes of those keys.
+/// Maximum bytes of the keys that a DELETE lists.
 const MAX_LISTED_BYTES: usize = 64 << 10;
 
-/// What one attempt of a statement does.
+/// The changes that one attempt of a statement makes.
 pub(super) struct Change {
     pub(super) rows: Rows,
     pub(super) removed: Removed,
-    /// The count for the client, if it is not that of `rows`.
+    /// The affected-row count for the client, if it differs from the number of `rows`.
     pub(super) affected: Option<u64>,
 }
 
-/// Only where a key identifies one row can single rows be replaced.
+/// Refuses UPDATE and row-level DELETE unless the table's key identifies a single row.
 pub(super) fn check_model(table: &Table, statement: &Rewrite) -> Result<()> {
     let (what, instead) = match statement {
         Rewrite::Update { .. } => ("UPDATE", "use INSERT OVERWRITE ... SELECT"),
@@ -67,7 +67,7 @@ pub(super) async fn update(
     if !schema.sequence().is_some_and(|at| sets(at) || schema.columns[at].updates_to_now()) {
         return Ok(Change { rows, removed: Removed::Nothing, affected: None });
     }
-    // A smaller sequence value would lose against the old row.
+    // Delete the old rows too, because a new row with a smaller sequence value would lose to them.
     let deletion = delete(source, target, selection).await?;
     Ok(Change { rows: rows.chain(deletion.rows).boxed(), ..deletion })
 }
@@ -95,7 +95,7 @@ pub(super) async fn delete(source: &Source, target: Target<'_>, selection: &Sele
 struct Found {
     rows: u64,
     partitions: BTreeSet<PartitionId>,
-    /// Their keys, if there are few enough to list.
+    /// The rows' keys, if there are few enough to list.
     keys: Option<RecordBatch>,
 }
 
@@ -136,11 +136,11 @@ fn cover(schema: &Schema, keys: &RecordBatch) -> Result<Predicate> {
         }
     }
     let predicate = Predicate { conditions };
-    // Backends must be able to apply it to every later read.
+    // Check that the predicate compiles, because backends must apply it on every later read.
     predicate.compile_for_rows(schema).map(|_| predicate)
 }
 
-/// The rows that have none of these keys. Fails unless all the keys occur: rows that the query missed would be lost.
+/// Filters out the rows with these keys. Fails unless every key occurs, since rows that the query missed would be lost.
 fn without(rows: Rows, keys: &RecordBatch) -> Result<Rows> {
     let fields = keys.columns().iter().map(|column| SortField::new(column.data_type().clone())).collect();
     let converter = RowConverter::new(fields).map_err(defect)?;

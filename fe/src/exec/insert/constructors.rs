@@ -1,10 +1,10 @@
-//! Arrays, maps and structs of literals as the text that a load reads. Pure.
+//! Formats array, map and struct literals as the text that a load parses. No I/O.
 //!
-//! Each member is then read as the column's member type. The query engine would first give all members one type of its own.
+//! Each member is then parsed as the column's member type. The query engine would first coerce all members to one type.
 
 use sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments, UnaryOperator, Value};
 
-/// `None` if the expression needs evaluating.
+/// The expression as load text; `None` if it needs evaluating.
 pub(super) fn constant_text(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Value(value) => match &value.value {

@@ -1,10 +1,9 @@
-//! Columns of a query as columns of a table, strictly. Pure.
+//! Strict conversion of query columns to table columns. No I/O.
 //!
-//! Text is read as a load file's is. Numbers are brought to the column's type if their value fits; decimals and floating
-//! point numbers are rounded half away from zero to the digits that the column has. Dates and times convert into each
-//! other and to numbers such as 20240305. Everything converts to text, in the form in which a client sees it.
-//! A value that does not fit, a text that is too
-//! long and a NULL where none is allowed are errors that name column, value and row.
+//! Text is parsed as in a load file. Numbers are converted if their value fits; decimals and floats are rounded half
+//! away from zero to the column's scale. Dates and times convert to each other and to numbers such as 20240305.
+//! Everything converts to text, formatted as a client sees it. An out-of-range value, an overlong text or a NULL in a
+//! NOT NULL column is an error that names the column, value and row.
 
 use arrow::array::{
     Array, ArrayRef, AsArray, Date32Array, Float64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
@@ -23,22 +22,22 @@ use coffer_table::calendar::{DAY_US, FIRST_DAY, LAST_DAY};
 use coffer_table::nested::format_json;
 use coffer_table::{BatchBuilder, Column, ColumnType, Schema};
 
-/// NULL in a NOT NULL column.
+/// The MySQL error number for NULL in a NOT NULL column.
 const NULL_REFUSED: u16 = 1048;
 /// Characters of a value shown in a message.
 const SHOWN_CHARS: usize = 64;
-/// A value that does not fit becomes NULL, and is then found by that.
+/// Cast options that turn a value that does not fit into NULL, so that it can be detected afterwards.
 const NULL_FOR_MISFITS: CastOptions<'_> =
     CastOptions { safe: true, format_options: arrow::util::display::FormatOptions::new() };
 
 /// The values of a column that the statement leaves out.
 #[derive(Debug)]
 pub(super) struct Filler {
-    /// One value.
+    /// The default as a one-element array.
     value: ArrayRef,
 }
 
-/// The default of a column at this moment.
+/// A column's default as text, evaluated at the current time.
 pub(super) fn default_text(column: &Column) -> Option<String> {
     column.default_at(i64::try_from(now_ms()).unwrap_or(0) * 1_000)
 }
@@ -58,7 +57,7 @@ impl Filler {
     }
 }
 
-/// A column of the source as the column of the table. `before` counts the rows before the first, for messages.
+/// Converts a source column to a table column. `before` is the number of earlier rows, for error messages.
 pub(super) fn from_batch(batch: &RecordBatch, source: usize, column: &Column, before: u64) -> Result<ArrayRef> {
     let array = batch.column(source);
     if has_date(array.data_type()) && column.kind.is_text() {
@@ -107,7 +106,6 @@ fn convert(array: &ArrayRef, column: &Column, before: u64) -> Result<ArrayRef> {
     Ok(converted)
 }
 
-/// NULL in a NOT NULL column.
 pub(super) fn null_refused(column: &Column, place: &str) -> Error {
     Error::invalid(format!("Column '{}' cannot be null {place}", column.name)).numbered(NULL_REFUSED)
 }
@@ -116,7 +114,7 @@ fn is_number(kind: &DataType) -> bool {
     kind.is_numeric() || *kind == DataType::Boolean
 }
 
-/// Texts as a load file has them.
+/// Parses texts as a load does.
 fn read(texts: &StringArray, column: &Column, before: u64) -> Result<ArrayRef> {
     read_bytes(texts.iter().map(|text| text.map(str::as_bytes)), column, before)
 }
@@ -136,7 +134,7 @@ fn read_bytes<'a>(texts: impl Iterator<Item = Option<&'a [u8]>>, column: &Column
     Ok(builder.finish()?.column(0).clone())
 }
 
-/// Values as a client sees them.
+/// Formats values as a client sees them.
 pub(super) fn texts_of(array: &ArrayRef) -> Result<StringArray> {
     let batch = RecordBatch::try_from_iter([("value", array.clone())]).map_err(|error| defect(&error))?;
     let rows = encode::rows(&batch)?;
@@ -151,7 +149,7 @@ fn numbers(array: &ArrayRef, kind: ColumnType) -> Result<ArrayRef> {
             let narrow = cast(array, &target)?;
             let wide = cast(array, &DataType::Float64)?;
             let (narrow, wide) = (narrow.as_primitive::<Float32Type>(), wide.as_primitive::<Float64Type>());
-            // What is too large becomes infinite; that is not what was given.
+            // The cast turns an overflow into infinity; treat that as a value that does not fit.
             let kept = narrow.iter().zip(wide).map(|(narrow, wide)| {
                 narrow.filter(|narrow| narrow.is_finite() || wide.is_some_and(|wide| !wide.is_finite()))
             });
@@ -212,7 +210,7 @@ fn times(array: &ArrayRef, column: &Column, before: u64) -> Result<ArrayRef> {
     })
 }
 
-/// Microseconds rounded half up to a number of digits of a second.
+/// Rounds microseconds half up to `scale` fractional digits of a second.
 fn round_time(micros: i64, scale: u8) -> i64 {
     let unit = 10_i64.pow(6 - u32::from(scale.min(6)));
     micros.saturating_add(unit / 2).div_euclid(unit) * unit
@@ -223,7 +221,7 @@ fn cast(array: &ArrayRef, target: &DataType) -> Result<ArrayRef> {
         .map_err(|error| Error::invalid(format!("values of type {} cannot be stored: {error}", array.data_type())))
 }
 
-/// Whether nothing became NULL that was not.
+/// Fails if the conversion turned a non-NULL value into NULL.
 fn all_kept(from: &ArrayRef, to: &ArrayRef, column: &Column, before: u64) -> Result<()> {
     if to.null_count() <= from.null_count() {
         return Ok(());

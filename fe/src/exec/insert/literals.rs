@@ -1,8 +1,8 @@
-//! The rows of `VALUES` when every value is a literal: read straight into the types of the table, as a load file is, each
-//! value by itself. Nothing is evaluated, so that `0.1` beside `1e20` stays exact and thousands of rows cost little. Pure.
+//! The fast path for `VALUES` that contains only literals: each value is parsed directly into its column's type, as in
+//! a load file. Nothing is evaluated, so `0.1` next to `1e20` stays exact and thousands of rows are cheap. No I/O.
 //!
-//! A number for a whole number column is rounded half away from zero; for a BOOLEAN column it is false when 0. DEFAULT
-//! stands for the default of its column.
+//! A number is rounded half away from zero for an integer column, and is false for a BOOLEAN column if it is 0. DEFAULT
+//! means the column's default.
 
 use super::constructors::constant_text;
 use super::convert::null_refused;
@@ -17,19 +17,16 @@ use sqlparser::ast::{Expr, Query, SetExpr, Statement, UnaryOperator, Value};
 use sqlparser::parser::Parser;
 use std::borrow::Cow;
 
-/// Rows of a batch.
 const BATCH_ROWS: usize = 8_192;
-/// Values of a batch, bytes.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Rows of literals.
 #[derive(Debug)]
 pub(super) struct Literals {
     rows: Vec<Vec<Expr>>,
 }
 
 impl Literals {
-    /// The rows of a source, if that is VALUES of literals and nothing else.
+    /// Parses a source if it is VALUES with only literals.
     pub(super) fn of(source: &str) -> Option<Literals> {
         let statement = Parser::parse_sql(&Grammar, source).ok()?.pop()?;
         let Statement::Query(query) = statement else { return None };
@@ -41,15 +38,15 @@ impl Literals {
         rows.iter().flatten().all(|cell| cell_of(cell).is_some()).then_some(Literals { rows })
     }
 
-    /// Values per row, as the first row has them.
+    /// The number of values in the first row.
     pub(super) fn width(&self) -> usize {
         self.rows.first().map_or(0, Vec::len)
     }
 
-    /// Batches of whole rows. `origins` says for each column of the table which value of a row it takes; left out ones are
-    /// filled with their default. `before` counts the rows of earlier chunks, for messages.
+    /// Converts the rows into batches with all table columns. `origins` maps each column to its index in a row; omitted
+    /// columns get their default. `before` counts the rows of earlier chunks, for error messages.
     pub(super) fn batches(&self, schema: &Schema, origins: &[Option<usize>], before: u64) -> Result<Vec<RecordBatch>> {
-        // The time of now is taken once for all rows.
+        // Evaluate the defaults once, so that all rows get the same current time.
         let defaults: Vec<Option<String>> = schema.columns.iter().map(super::convert::default_text).collect();
         let mut batches = Vec::new();
         let mut builder = BatchBuilder::new(schema);
@@ -96,9 +93,9 @@ impl Literals {
     }
 }
 
-/// VALUES with expressions among the literals, as the query engine is to run them. It gives each column one type for all rows,
-/// which would change what the others say, so every value becomes the text of what its column is to keep. `None` when the
-/// source is no such VALUES, and where DEFAULT stands beside expressions.
+/// Rewrites VALUES that mixes expressions and literals for the query engine. The engine gives a column one type for all
+/// rows, which could alter the other values, so each value is converted to text for its target column. `None` if the
+/// source is not VALUES, or if it combines DEFAULT with expressions.
 pub(super) fn as_texts(source: &str, kinds: &[Option<ColumnType>]) -> Option<String> {
     let mut statement = Parser::parse_sql(&Grammar, source).ok()?.pop()?;
     let Statement::Query(query) = &mut statement else { return None };
@@ -177,7 +174,7 @@ fn cell_of(expr: &Expr) -> Option<Cell<'_>> {
     }
 }
 
-/// A number as the text that a column of this type reads.
+/// Converts a number to the text that a column of this type accepts.
 fn number_for(kind: ColumnType, text: Cow<'_, str>) -> Cow<'_, str> {
     use ColumnType::{BigInt, Boolean, Int, LargeInt, SmallInt, TinyInt};
     match kind {

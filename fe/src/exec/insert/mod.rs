@@ -1,12 +1,12 @@
-//! INSERT: rows of VALUES or of a query, loaded as one transaction.
+//! INSERT: loads the rows of VALUES or a query in one transaction.
 //!
-//! Literals of VALUES are read as a load file is ([`literals`]); any other source runs in the query engine, and its columns
-//! are brought to the types of the table ([`convert`]). Both are strict: the first value that does not fit ends the statement. Batches stream to one backend, which writes them to all replicas; then
-//! the transaction commits by the same rules as any load. Whatever fails before the commit aborts it, also a client that
-//! goes away, so that a failed INSERT leaves nothing. A crash of this process leaves a transaction that its deadline
-//! aborts.
+//! Literals are parsed as in a load file ([`literals`]). Any other source runs in the query engine, and its columns are
+//! converted to the table's types ([`convert`]). Both are strict: the first value that does not fit fails the
+//! statement. Batches stream to one backend, which writes them to all replicas, and the transaction commits like any
+//! load. A failure or client disconnect before the commit aborts it, so a failed INSERT has no effect. If this process
+//! crashes, the transaction is aborted at its deadline.
 //!
-//! A long list of VALUES is parsed and sent chunk by chunk, so that its syntax tree never exists as a whole.
+//! A long VALUES list is parsed and sent in chunks, so its whole syntax tree is never in memory.
 
 mod change;
 mod constructors;
@@ -48,20 +48,19 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Batches on their way at a time.
 const IN_FLIGHT: usize = 2;
 /// Largest batch on the wire; larger ones are split between rows.
 const BATCH_BYTES: usize = 4 << 20;
-/// Text of VALUES that is parsed at a time, rounded up to whole rows.
+/// Bytes of VALUES text parsed at a time, rounded up to whole rows.
 const CHUNK_BYTES: usize = 32 << 10;
-/// The widest fixed-size value.
+/// Bytes of the widest fixed-size value, used to estimate a row's size.
 const CELL_BYTES: usize = 16;
 const VALUES: &str = "VALUES";
 const COLUMN_TWICE: u16 = 1110;
 const COLUMN_COUNT: u16 = 1136;
 const NO_DEFAULT: u16 = 1364;
 
-/// Whole rows of the table, some at a time.
+/// A stream of batches with all of the table's columns.
 type Rows = BoxStream<'static, Result<RecordBatch>>;
 
 /// INSERT.
@@ -156,7 +155,7 @@ enum Chunk {
 }
 
 impl Reader {
-    /// The first chunk is read at once, so that most mistakes are reported before a transaction is opened.
+    /// Reads the first chunk eagerly, so that most errors are reported before a transaction is opened.
     async fn rows(self: Arc<Self>, source: String) -> Result<Rows> {
         let step = self.rows_at_a_time();
         let mut chunks = blocking(move || Ok(chunks(source, step))).await?;
@@ -212,7 +211,7 @@ impl Reader {
     }
 }
 
-/// A plain list of VALUES as several lists of at most `rows` rows; any other source as it is.
+/// Splits a plain VALUES list into lists of at most `rows` rows. Any other source is returned unchanged.
 fn chunks(source: String, rows: usize) -> Box<dyn Iterator<Item = String> + Send> {
     let list = source.split_at_checked(VALUES.len()).filter(|(word, _)| word.eq_ignore_ascii_case(VALUES));
     match list.and_then(|(_, list)| coffer_mysql::split::row_chunks(list, rows, CHUNK_BYTES)) {
@@ -223,7 +222,7 @@ fn chunks(source: String, rows: usize) -> Box<dyn Iterator<Item = String> + Send
     }
 }
 
-/// The types of the columns that the values of a source row are for.
+/// The target column type of each value in a source row.
 fn kinds(schema: &Schema, named: &[String]) -> Vec<Option<ColumnType>> {
     if named.is_empty() {
         return schema.columns.iter().map(|column| Some(column.kind)).collect();
@@ -231,7 +230,7 @@ fn kinds(schema: &Schema, named: &[String]) -> Vec<Option<ColumnType>> {
     named.iter().map(|name| schema.index_of(name).map(|at| schema.columns[at].kind)).collect()
 }
 
-/// Which value of a source row each column of the table takes; `None`: it is left out.
+/// For each table column, its index in a source row; `None` if it is omitted.
 fn origins(schema: &Schema, table: &str, named: &[String], given: usize) -> Result<Vec<Option<usize>>> {
     let mut origins: Vec<Option<usize>> = vec![None; schema.columns.len()];
     if named.is_empty() {
@@ -260,12 +259,11 @@ fn origins(schema: &Schema, table: &str, named: &[String], given: usize) -> Resu
     }
 }
 
-/// Work that keeps a thread busy.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Error::bug(format!("INSERT: {error}")))?
 }
 
-/// Aborts the transaction when the statement ends without having settled it: the client is gone.
+/// Aborts the transaction if the statement is dropped before it commits or aborts, as on a client disconnect.
 struct Guard {
     loads: Loads,
     id: TransactionId,
@@ -274,7 +272,7 @@ struct Guard {
 }
 
 impl Guard {
-    /// Open the transaction in a task of its own, so that it gets its guard even if the client leaves meanwhile.
+    /// Opens the transaction in a spawned task, so that it gets its guard even if the client disconnects meanwhile.
     async fn begin<F>(loads: &Loads, open: impl FnOnce(Loads) -> F) -> Result<(v1::LoadPlan, Guard)>
     where
         F: Future<Output = Result<v1::LoadPlan>> + Send + 'static,
@@ -294,7 +292,7 @@ impl Guard {
         if let Err(error) = &result
             && let Err(failed) = self.loads.abort(self.id, error.message()).await
         {
-            // Ended already, or it will be aborted as an orphan.
+            // The transaction has already ended, or will be aborted as an orphan.
             tracing::debug!(transaction = %self.id, error = %failed, "abort of a failed INSERT");
         }
         result
@@ -309,17 +307,17 @@ impl Drop for Guard {
     }
 }
 
-/// Where the columns of the table come from.
+/// Maps source columns to table columns.
 struct Columns {
     schema: Arc<Schema>,
-    /// Per column of the table.
+    /// The origin of each table column.
     origins: Vec<Origin>,
 }
 
 enum Origin {
-    /// A column of the source.
+    /// The index of a source column.
     Source(usize),
-    /// Left out: its default, or NULL.
+    /// An omitted column, filled with its default or NULL.
     Default(Filler),
 }
 
@@ -333,7 +331,7 @@ impl Columns {
         Ok(Columns { schema: Arc::clone(schema), origins })
     }
 
-    /// A batch of the source as whole rows of the table. `before` counts the rows of earlier batches, for messages.
+    /// Converts a source batch into rows of the table. `before` counts the rows of earlier batches, for error messages.
     fn rows(&self, batch: &RecordBatch, before: u64) -> Result<RecordBatch> {
         let origins = self.origins.iter().zip(&self.schema.columns);
         let arrays = origins.map(|(origin, column)| match origin {
@@ -347,7 +345,7 @@ impl Columns {
     }
 }
 
-/// Stream the rows to a backend; answers what to finish the transaction with.
+/// Streams the rows to a backend, and returns the request that finishes the transaction.
 async fn load(context: &Context, plan: v1::LoadPlan, rows: Rows, schema: &Schema) -> Result<v1::FinishLoadRequest> {
     let known: Schema = serde_json::from_str(&plan.schema).map_err(|error| Error::bug(format!("schema: {error}")))?;
     if known != *schema {
@@ -389,7 +387,7 @@ async fn load(context: &Context, plan: v1::LoadPlan, rows: Rows, schema: &Schema
     Ok(v1::FinishLoadRequest { transaction_id, tablets: reply.tablets, rows, bytes, two_phase: false })
 }
 
-/// Send the plan, then all rows; answers how many. A receiver that is gone ends it early: the call has the reason.
+/// Sends the plan, then all rows; returns the row count. If the receiver closes early, the RPC reports the cause.
 async fn produce(plan: v1::LoadPlan, mut rows: Rows, sender: mpsc::Sender<v1::IngestMessage>) -> Result<u64> {
     let mut sent = 0;
     if sender.send(v1::IngestMessage { kind: Some(Kind::Plan(plan)) }).await.is_err() {

@@ -1,6 +1,7 @@
-//! The queries that UPDATE and DELETE run. Pure.
+//! Builds the queries that UPDATE and DELETE run. No I/O.
 //!
-//! A statement's own expressions are pasted in parentheses, with a line break before the closing one in case they end in a comment.
+//! The statement's expressions are inserted in parentheses, with a line break before the closing one in case they end
+//! in a comment.
 
 use coffer_fe_meta::catalog::table::Table;
 use coffer_fe_meta::error::{Error, Result, unknown_column};
@@ -8,7 +9,7 @@ use coffer_fe_sql::ast::{Assignment, Selection};
 use coffer_mysql::{quote, quote_identifier};
 use coffer_table::{Column, ColumnType, Comparison, Condition, Predicate, Schema};
 
-/// The table that a statement changes, as it was read.
+/// The table that a statement changes, as of the version that it read.
 #[derive(Clone, Copy)]
 pub(super) struct Target<'a> {
     pub(super) database: &'a str,
@@ -48,7 +49,7 @@ impl<'a> Target<'a> {
         qualified(rows.alias.as_ref().unwrap_or(&self.table.name), column)
     }
 
-    /// The keys of the selected rows, each once.
+    /// The query for the distinct keys of the selected rows.
     pub(super) fn selected_keys(self, rows: &Selection) -> String {
         let distinct = if rows.joined.is_some() { "DISTINCT " } else { "" };
         format!(
@@ -58,7 +59,7 @@ impl<'a> Target<'a> {
         )
     }
 
-    /// The selected rows with their new values.
+    /// The query for the selected rows with their new values.
     pub(super) fn updated(self, rows: &Selection, assignments: &[Assignment]) -> Result<Query> {
         let schema = &self.table.schema;
         // `None` leaves a column out, which gives it its default.
@@ -83,12 +84,12 @@ impl<'a> Target<'a> {
         Ok(Query { columns, text: format!("SELECT {} {}", numbered(values.into_iter()), self.selected(rows)) })
     }
 
-    /// The rows of these partitions that a predicate matches.
+    /// The query for the rows of these partitions that a predicate matches.
     pub(super) fn matching(self, partitions: &[String], predicate: &Predicate) -> String {
         format!("SELECT * FROM {} WHERE {}", self.name(partitions), condition_sql(predicate, &self.table.schema))
     }
 
-    /// The rows of these partitions that are not selected.
+    /// The query for the rows of these partitions that are not selected.
     pub(super) fn unselected(self, partitions: &[String], rows: &Selection) -> String {
         let equal = |(at, key): (usize, &Column)| {
             format!("{} {} selected.c{at}", qualified("kept", key), if key.nullable { "<=>" } else { "=" })

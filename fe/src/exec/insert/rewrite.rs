@@ -1,4 +1,4 @@
-//! Runs UPDATE, DELETE and INSERT OVERWRITE as one transaction each, and again if another load gets in between.
+//! Runs UPDATE, DELETE and INSERT OVERWRITE as one transaction each, and retries on a conflict with a concurrent load.
 
 use super::change::{self, Change};
 use super::create_as::create_as;
@@ -19,7 +19,7 @@ use coffer_proto::v1;
 use coffer_table::Predicate;
 use std::collections::BTreeSet;
 
-/// Every attempt after the first delays new loads into the table.
+/// Maximum attempts. Every retry delays new loads into the table.
 const ATTEMPTS: u32 = 4;
 
 pub(in crate::exec) async fn rewrite(context: &Context, session: &Session, statement: Rewrite) -> Result<Answer> {
@@ -87,7 +87,7 @@ async fn overwrite(
         OverwriteScope::Written => Removed::Matching(Predicate::ALL, BTreeSet::new()),
         OverwriteScope::Named(names) => {
             let chosen: BTreeSet<PartitionId> = chosen_partitions(table, names)?.iter().map(|found| found.id).collect();
-            // A row for another partition then fails the statement.
+            // Restrict the layout to the chosen partitions, so that a row for any other fails the statement.
             let mut layout = table.layout();
             layout.partitions.retain(|partition| chosen.contains(&PartitionId(partition.id)));
             plan.layout = serde_json::to_string(&layout).map_err(|error| Error::bug(format!("layout: {error}")))?;

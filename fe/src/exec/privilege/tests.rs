@@ -1,4 +1,4 @@
-//! The table of privileges: every statement as somebody without anything, and what each privilege opens.
+//! Tests every statement without privileges, and what each privilege allows.
 
 use super::*;
 use crate::exec::sample;
@@ -13,7 +13,7 @@ fn change(state: &mut State, change: AccountChange) {
     assert_eq!(apply(state, &Command::Account(change)), Outcome::Done);
 }
 
-/// The sample with a user `eve` who holds this.
+/// The sample state plus a user `eve` with these grants.
 fn with(grants: &[(Privilege, Scope)]) -> State {
     let mut state = sample::state();
     let create =
@@ -39,7 +39,7 @@ fn on_table(privilege: Privilege) -> State {
     with(&[(privilege, Scope::Table("db".to_owned(), "t".to_owned()))])
 }
 
-/// 0 when the statement is let through, else the number of the error.
+/// Returns 0 if the statement is allowed, otherwise the MySQL error number.
 fn ask(state: &State, user: &str, current: Option<&str>, statement: &str) -> u16 {
     let who = Who { user: user.to_owned(), host: "h".to_owned(), account: None };
     let statement = coffer_fe_sql::parse(statement).unwrap_or_else(|error| panic!("{statement}: {error}"));
@@ -229,7 +229,7 @@ fn what_is_looked_at_must_be_seen() {
         assert_eq!(eve(&on_table(Privilege::Alter), statement), 0, "{statement}");
         assert_eq!(eve(&on_database(Privilege::Load), statement), 0, "{statement}");
         assert_eq!(eve(&on_database(Privilege::Load), &statement.replace("db", "empty")), 1044, "{statement}");
-        // Whether it exists is told to those who may see everything.
+        // Only users with a global privilege learn whether a database exists.
         assert_eq!(eve(&with(&[]), &statement.replace("db", "nowhere")), 1044, "{statement}");
         assert_eq!(eve(&global(Privilege::Select), &statement.replace("db", "nowhere")), 0, "{statement}");
     }
@@ -245,7 +245,7 @@ fn users_and_roles_are_made_with_grant_and_changed_with_admin() {
         assert_eq!(eve(&global(Privilege::Grant), statement), 0, "{statement}");
         assert_eq!(eve(&global(Privilege::Admin), statement), 0, "{statement}");
     }
-    // One's own are shown by name as well; an account of the same name for other hosts is another one.
+    // Users may name their own account. The same user name with another host pattern is a different account.
     assert_eq!(eve(&with(&[]), "SHOW GRANTS FOR 'eve'@'%'"), 0);
     assert_eq!(eve(&with(&[]), "SHOW GRANTS FOR 'eve'@'10.%'"), 1227);
     assert_eq!(eve(&global(Privilege::Grant), "CREATE USER carol DEFAULT ROLE admin"), 1227);
@@ -260,7 +260,7 @@ fn users_and_roles_are_made_with_grant_and_changed_with_admin() {
         assert_eq!(eve(&global(Privilege::Admin), statement), 1227, "{statement}: root holds NODE");
         assert_eq!(ask(&with(&[]), "root", None, statement), 0, "{statement}");
     }
-    // An account that describes the client better would be used instead of the one that is there.
+    // An account with a more specific host pattern would shadow the existing account.
     for (statement, granting, admin) in [
         ("CREATE USER 'root'@'%%' IDENTIFIED BY 'x'", 1227, 1227),
         ("CREATE USER 'admin'@'10.%' IDENTIFIED BY 'x'", 1227, 0),
@@ -398,7 +398,7 @@ fn who_gives_rows_another_name_needs_rights_on_both() {
     let back = "RECOVER TABLE db.t AS u";
     assert_eq!(eve(&on_database(Privilege::Create), back), 1142);
     assert_eq!(eve(&with(&[vec![on(Privilege::Create, "db")], renaming("db.t", "db.u")].concat()), back), 0);
-    // Who may read one of two tables does not read the other by swapping them.
+    // A user who can read only one of two tables must not gain access to the other by swapping them.
     let swap = "ALTER TABLE db.t REPLACE WITH TABLE plain";
     let alter = [on(Privilege::Alter, "db.t"), on(Privilege::Alter, "db.plain")];
     let reads = [on(Privilege::Select, "db.t"), on(Privilege::Select, "db.plain")];

@@ -21,7 +21,7 @@ pub(super) fn rows(prepared: &Prepared) -> Result<RowSet> {
     Ok(set)
 }
 
-/// Where the total will come from, as far as that is known without reading local files.
+/// Describes where the restored bytes will come from, as far as is known without reading local files.
 fn sources(prepared: &Prepared) -> String {
     let Prepared { new, sizes, reusable, .. } = prepared;
     let mut detail = match (&new.options.transfer, sizes) {

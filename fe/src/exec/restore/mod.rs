@@ -1,7 +1,7 @@
-//! RESTORE and CANCEL RESTORE. The statement ends when the job is recorded; the job goes on by itself.
+//! RESTORE and CANCEL RESTORE. The statement returns once the job is recorded; the job runs in the background.
 //!
-//! Info and meta of the snapshot are read and everything that can be refused is refused before that: objects that the
-//! snapshot does not have, a table here that differs, too few backends, too little space.
+//! Before that, the snapshot's info and meta are read and all possible checks are made: objects missing from the
+//! snapshot, an existing table that differs, too few backends and too little space.
 
 mod explain;
 pub(in crate::exec) mod show;
@@ -24,7 +24,6 @@ pub async fn restore(context: &Context, session: &Session, statement: Restore) -
     submit(context, request::by_label(context, session.database.as_deref(), &statement).await?).await
 }
 
-/// RESTORE DATABASE.
 pub(super) async fn restore_database(
     context: &Context,
     session: &Session,
@@ -34,14 +33,12 @@ pub(super) async fn restore_database(
     submit(context, request::by_time(context, zone(session), statement).await?).await
 }
 
-/// EXPLAIN RESTORE SNAPSHOT.
 pub(super) async fn explain_snapshot(context: &Context, session: &Session, statement: &Restore) -> Result<Answer> {
     let context = &context.backup();
     let request = request::by_label(context, session.database.as_deref(), statement).await?;
     explain::rows(&prepare::prepare(context, request).await?).map(Answer::Rows)
 }
 
-/// EXPLAIN RESTORE DATABASE.
 pub(super) async fn explain_database(
     context: &Context,
     session: &Session,
@@ -62,7 +59,7 @@ fn zone(session: &Session) -> &str {
     session.variables.get("time_zone").map_or("UTC", String::as_str)
 }
 
-/// SHOW RESTORE; the filter comes with whether BRIEF was said.
+/// SHOW [BRIEF] RESTORE.
 pub fn show(
     context: &Context,
     session: &Session,

@@ -141,7 +141,7 @@ fn row(context: &Context, job: &RestoreJob) -> Vec<Option<String>> {
     ]
 }
 
-/// The tasks of the current state that are not done, whether they run or wait.
+/// The unfinished tasks of the current state, running or queued.
 fn unfinished(job: &RestoreJob, progress: &JobProgress) -> Vec<(Key, Option<BackendId>)> {
     match &job.state {
         RestoreState::Downloading { done } => {
@@ -153,7 +153,7 @@ fn unfinished(job: &RestoreJob, progress: &JobProgress) -> Vec<(Key, Option<Back
     }
 }
 
-/// Bytes on the disks of backends. A leader that did not see the first downloads counts them by their share of tasks.
+/// Bytes downloaded so far. A new leader estimates earlier downloads from the fraction of finished tasks.
 fn done(job: &RestoreJob, open: &[(Key, Option<BackendId>)], progress: &JobProgress) -> u64 {
     match &job.state {
         RestoreState::Pending | RestoreState::Snapshoting | RestoreState::Download | RestoreState::Cancelled => 0,
@@ -161,13 +161,13 @@ fn done(job: &RestoreJob, open: &[(Key, Option<BackendId>)], progress: &JobProgr
         RestoreState::Downloading { done } => {
             let (done, all) = (done.len() as u64, (done.len() + open.len()).max(1) as u64);
             let share = job.bytes.saturating_mul(done) / all;
-            // A new leader knows the sizes of those alone that it saw.
+            // A new leader knows the sizes of only those downloads that it observed.
             progress.downloaded.max(share) + progress.moving
         }
     }
 }
 
-/// Files on the disks of backends; those of finished tasks by their share of all tasks.
+/// Files downloaded so far. The count for finished tasks is estimated from the fraction of tasks finished.
 fn files_done(job: &RestoreJob, open: &[(Key, Option<BackendId>)], progress: &JobProgress) -> u64 {
     match &job.state {
         RestoreState::Pending | RestoreState::Snapshoting | RestoreState::Download | RestoreState::Cancelled => 0,

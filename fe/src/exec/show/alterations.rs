@@ -1,4 +1,4 @@
-//! SHOW INDEX and SHOW ALTER TABLE COLUMN: what ALTER TABLE made, which is done when the statement returns.
+//! SHOW INDEX and SHOW ALTER TABLE COLUMN. ALTER TABLE is synchronous, so every change shown is complete.
 
 use crate::exec::answer::RowSet;
 use crate::exec::filter;
@@ -24,10 +24,10 @@ const INDEX_COLUMNS: [&str; 13] = [
     "Comment",
     "Properties",
 ];
-/// The kind of an index that does not say.
+/// Index type shown when the definition gives none.
 const USUAL_KIND: &str = "INVERTED";
 
-/// SHOW INDEX: views, and the tables that tools ask about in every database, have none.
+/// SHOW INDEX. The result is empty for views and for the tables that client tools probe in every database.
 pub(in crate::exec) fn indexes(
     state: &State,
     (name, current): (&ObjectName, Option<&str>),
@@ -65,7 +65,7 @@ fn index_rows(table: &Table) -> Vec<[String; 13]> {
     read_indexes(&table.properties).into_iter().map(row).collect()
 }
 
-/// `/dbs/<db>/<table>/indexes`.
+/// Rows of SHOW PROC `/dbs/<db>/<table>/indexes`.
 pub(super) fn index_ids(table: &Table) -> RowSet {
     let mut set = RowSet::new(["TableName", "IndexId", "KeyName", "ColumnName", "IndexType", "Comment"]);
     for (number, (_, index)) in (1..).zip(read_indexes(&table.properties)) {

@@ -1,4 +1,4 @@
-//! SHOW DYNAMIC PARTITION TABLES: what tables want, and what came of it.
+//! SHOW DYNAMIC PARTITION TABLES: each table's settings and the outcome of applying them.
 
 use crate::exec::answer::RowSet;
 use crate::exec::dynamic::Dynamics;
@@ -9,7 +9,6 @@ use coffer_fe_schema::dynamic::spec;
 use coffer_fe_schema::properties::show_allocation;
 use coffer_fe_schema::text::{NONE, time};
 
-/// The rows.
 pub(in crate::exec) fn show(
     state: &State,
     dynamics: &Dynamics,

@@ -1,4 +1,4 @@
-//! SHOW FRONTENDS: every frontend of the catalog, asked by the one that shows them.
+//! SHOW FRONTENDS: queries the status of every registered frontend.
 
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
@@ -11,7 +11,7 @@ use coffer_stdx::time::now_ms;
 use coffer_stdx::{Error, Result};
 use futures::future::join_all;
 
-/// How long the list waits until this frontend is up to date.
+/// How long SHOW FRONTENDS waits for the read barrier.
 const NEWEST_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 
 const COLUMNS: [&str; 22] = [
@@ -39,7 +39,7 @@ const COLUMNS: [&str; 22] = [
     "Votes",
 ];
 
-/// What is known of a frontend and what it said.
+/// A frontend's catalog record and its status reply.
 struct Seen {
     frontend: Frontend,
     status: Result<FrontendStatus>,
@@ -47,10 +47,10 @@ struct Seen {
     own: bool,
 }
 
-/// The list; it must work without a leader.
+/// Builds the rows. Must work without a leader.
 pub(in crate::exec) async fn show(context: &Context) -> RowSet {
     let meta = &context.meta;
-    // Without a leader the list is as old as this frontend is behind.
+    // Without a leader, use the local metadata, which may be stale.
     let _ = tokio::time::timeout(NEWEST_WITHIN, meta.barrier()).await;
     let (cluster_id, known) =
         meta.view(|state| (state.cluster_id.clone(), state.frontends.values().cloned().collect::<Vec<_>>()));
@@ -68,7 +68,7 @@ pub(in crate::exec) async fn show(context: &Context) -> RowSet {
     table(&join_all(asked).await, &cluster_id)
 }
 
-/// Another frontend at the address of a known one is not that one.
+/// Fails if the process at the frontend's address reports another cluster or node id.
 fn same(frontend: &Frontend, cluster_id: &str, status: FrontendStatus) -> Result<FrontendStatus> {
     if status.cluster_id == cluster_id && status.node_id == frontend.id {
         return Ok(status);

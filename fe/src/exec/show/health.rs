@@ -1,8 +1,8 @@
-//! SHOW PROC '/cluster_health/tablet_health': how many tablets lack replicas.
+//! SHOW PROC '/cluster_health/tablet_health': counts the tablets that lack replicas.
 //!
-//! A replica is whole when its backend lives and has it at the visible version. A tablet with a replica that is not there
-//! (its backend is dead or was dropped, it is missing, damaged or still to be made) is under-replicated until the leader has made another one
-//! whole; one without a whole replica cannot be read and is not recovered by itself.
+//! A replica is healthy if its backend is alive and has it at the visible version. A tablet is under-replicated if a
+//! replica is unavailable (dead or dropped backend; missing, damaged or not yet created), until the leader replaces it.
+//! A tablet with no healthy replica cannot be read and is not recovered automatically.
 
 use crate::exec::answer::RowSet;
 use coffer_fe_cluster::backends::{Backends, Replica};
@@ -12,7 +12,7 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, TabletId};
 use std::collections::BTreeSet;
 
-/// What a replica is.
+/// Health of one replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Seen {
     Whole,
@@ -20,7 +20,7 @@ enum Seen {
     Gone,
 }
 
-/// Tablets of a database, by health.
+/// Tablet counts of a database, by health.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 struct Counts {
     tablets: u64,
@@ -52,7 +52,7 @@ impl Counts {
     }
 }
 
-/// A row per database, and their sums.
+/// One row per database, plus the totals.
 pub(super) fn tablets(state: &State, backends: &Backends) -> RowSet {
     let alive = state.backends.keys().copied().filter(|backend| backends.alive(*backend)).collect();
     backends.look(|replica| rows(state, &alive, replica))
@@ -75,7 +75,7 @@ fn rows(state: &State, alive: &BTreeSet<BackendId>, replica: &dyn Fn(TabletId, B
         match replica(tablet.id, backend) {
             _ if partition.visible_version <= FIRST_VERSION => Seen::Whole,
             Replica::At(version) if version >= partition.visible_version => Seen::Whole,
-            // Its report is on its way.
+            // The backend has not reported yet, so assume that the replica is healthy.
             Replica::Unknown => Seen::Whole,
             Replica::At(_) => Seen::Behind,
             Replica::Missing | Replica::Bad => Seen::Gone,

@@ -1,4 +1,4 @@
-//! `/jobs` of SHOW PROC: the jobs of all databases, how many each has, and which.
+//! SHOW PROC `/jobs`: job counts and job lists for all databases.
 
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
@@ -10,7 +10,7 @@ use coffer_fe_meta::state::State;
 use coffer_fe_sql::ast::RowFilter;
 use coffer_proto::ids::DbId;
 
-/// What lies below `/jobs`; `None`: there is no such path.
+/// The rows for a path below `/jobs`, or `None` if the path does not exist.
 pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &[&str]) -> Option<Result<RowSet>> {
     let database = |id: &str| state.databases.get(&DbId(id.parse().ok()?));
     Some(match parts {
@@ -27,7 +27,7 @@ pub(super) fn show(context: &Context, session: &Session, state: &State, parts: &
     })
 }
 
-/// Every database with the number of its jobs and the one that runs.
+/// One row per database, with its job counts and its running job.
 fn databases(state: &State) -> RowSet {
     let mut set = RowSet::new(["DbId", "DbName", "Backups", "Restores", "Running"]);
     for database in state.databases.values() {
@@ -38,7 +38,7 @@ fn databases(state: &State) -> RowSet {
     set
 }
 
-/// `BACKUP sunday: UPLOADING`; empty while none runs.
+/// Describes the running job, such as `BACKUP sunday: UPLOADING`. Empty if there is none.
 fn running(state: &State, db: DbId) -> String {
     let Some(job) = state.active_jobs().find(|job| job.database() == Some(db)) else { return String::new() };
     format!("{} {}: {}", job.kind().name().to_ascii_uppercase(), job.label(), job.state_name())

@@ -1,4 +1,4 @@
-//! SHOW and DESC: everything but repositories, jobs and snapshots, which their own files show.
+//! SHOW and DESC, except for repositories, jobs and snapshots, which have their own modules.
 
 pub(super) mod alterations;
 pub(super) mod dynamic;
@@ -30,7 +30,6 @@ pub fn describe(context: &Context, session: &Session, table: &ObjectName) -> Res
     context.meta.view(|state| tables::columns(state, (table, current), None, false)).map(Answer::Rows)
 }
 
-/// SHOW CREATE TABLE.
 pub(in crate::exec) fn create_table(context: &Context, session: &Session, name: &ObjectName) -> Result<Answer> {
     let (current, as_mysql) = (session.database.as_deref(), session.variables.get(MYSQL_DEFINITIONS));
     context.meta.view(|state| match state.table(name, current) {
@@ -43,7 +42,7 @@ pub(in crate::exec) fn create_table(context: &Context, session: &Session, name: 
     })
 }
 
-/// The statement that makes a table like another, of which it is what SHOW CREATE TABLE says.
+/// Expands CREATE TABLE LIKE into a CREATE TABLE, using the source table's SHOW CREATE TABLE text.
 pub(in crate::exec) fn like(
     context: &Context,
     session: &Session,
@@ -59,7 +58,6 @@ pub(in crate::exec) fn like(
     }
 }
 
-/// SHOW PROC.
 pub(in crate::exec) fn proc_path(context: &Context, session: &Session, state: &State, path: &str) -> Result<RowSet> {
     let parts: Vec<&str> = path.split('/').map(str::trim).filter(|part| !part.is_empty()).collect();
     match parts.split_first() {

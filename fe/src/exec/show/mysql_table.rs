@@ -5,7 +5,6 @@ use coffer_fe_meta::catalog::table::Table;
 use coffer_mysql::quote_identifier;
 use coffer_table::{Column, ColumnType};
 
-/// The statement.
 pub(super) fn statement(table: &Table) -> String {
     let columns: Vec<String> = table.schema.columns.iter().map(column_line).collect();
     let comment = if table.comment.is_empty() { String::new() } else { format!(" COMMENT={}", quote(&table.comment)) };
@@ -32,7 +31,7 @@ fn column_line(column: &Column) -> String {
     format!("  {} {kind} {null}{default}{comment}", quote_identifier(&column.name))
 }
 
-/// A string as MySQL prints it here: on one line, with quotes doubled.
+/// Quotes a string as MySQL's SHOW CREATE TABLE does: on one line, with quotes doubled.
 fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\\', r"\\").replace('\'', "''").replace('\n', r"\n").replace('\r', r"\r"))
 }

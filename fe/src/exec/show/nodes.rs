@@ -60,7 +60,7 @@ const BROKER_COLUMNS: [&str; 15] = [
     "ClockAheadMs",
 ];
 
-/// SHOW BACKENDS, by host.
+/// SHOW BACKENDS, sorted by host.
 pub(in crate::exec) fn backends(context: &Context) -> RowSet {
     let alive = |backend| context.backends.alive(backend);
     let (mut known, placed, leaving) = context.meta.view(|state| {
@@ -115,7 +115,7 @@ pub(super) fn disks(status: &BackendStatus) -> RowSet {
     set
 }
 
-/// What a backend that is to leave waits for.
+/// Describes what a backend being decommissioned still has to move, and what blocks it.
 fn departure(state: &State, backend: BackendId, alive: impl Fn(BackendId) -> bool) -> String {
     let left = state.leftovers(backend);
     let waits = left.describe().unwrap_or_else(|| "nothing".to_owned());
@@ -126,7 +126,7 @@ fn departure(state: &State, backend: BackendId, alive: impl Fn(BackendId) -> boo
     }
 }
 
-/// Replicas that the catalog gives to each backend.
+/// Number of replicas that the catalog assigns to each backend.
 fn placed_replicas(state: &State) -> BTreeMap<BackendId, u64> {
     let mut placed = BTreeMap::new();
     for table in state.databases.values().flat_map(|database| database.tables.values()) {
@@ -189,7 +189,7 @@ fn backend_row(backend: &Backend, status: &BackendStatus, placed: u64) -> Vec<St
     ]
 }
 
-/// SHOW BROKER, by name and in the order added.
+/// SHOW BROKER, sorted by name and then in the order added.
 pub(in crate::exec) fn brokers(context: &Context) -> RowSet {
     let groups = context.meta.view(|state| state.brokers.clone());
     let mut set = RowSet::new(BROKER_COLUMNS);

@@ -1,4 +1,4 @@
-//! SHOW PROC: the virtual directory that operators of the classic system look into.
+//! SHOW PROC: the virtual directory tree known from Doris and StarRocks.
 
 use super::health;
 use crate::exec::answer::RowSet;
@@ -13,7 +13,7 @@ use coffer_fe_sql::ast::ObjectName;
 use coffer_proto::ids::{BackendId, DbId, PartitionId, TableId};
 use std::collections::BTreeMap;
 
-/// The top of the tree.
+/// Entries of the root directory.
 const TOP: [&str; 10] = [
     "backends",
     "brokers",
@@ -27,12 +27,11 @@ const TOP: [&str; 10] = [
     "statistic",
 ];
 
-/// Nothing lies there.
 pub(super) fn no_path(path: &str) -> Error {
     Error::invalid(format!("Proc path '{path}' doesn't exist"))
 }
 
-/// What lies at a path; `/jobs` is told by `jobs`.
+/// The rows for a path. `/jobs` is handled by the `jobs` module.
 pub(super) fn show(state: &State, backends: &Backends, path: &str) -> Result<RowSet> {
     let parts: Vec<&str> = path.split('/').map(str::trim).filter(|part| !part.is_empty()).collect();
     let wrong = || no_path(path);
@@ -51,7 +50,7 @@ pub(super) fn show(state: &State, backends: &Backends, path: &str) -> Result<Row
                 }
             }
         }
-        // "/backends" is SHOW BACKENDS.
+        // "/backends" itself is handled as SHOW BACKENDS.
         ["backends", backend] => {
             let id = backend.parse().map(BackendId).map_err(|_| wrong())?;
             state.backends.get(&id).ok_or_else(wrong)?;
@@ -134,7 +133,7 @@ fn tables(database: &Database) -> RowSet {
     set
 }
 
-/// `None`: there is no such path.
+/// The rows for a path below a table, or `None` if the path does not exist.
 fn in_table(
     state: &State,
     backends: &Backends,

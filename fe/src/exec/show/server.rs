@@ -1,4 +1,4 @@
-//! SHOW VARIABLES, STATUS, WARNINGS, PROCESSLIST and what else tools ask any server.
+//! SHOW VARIABLES, STATUS, WARNINGS, PROCESSLIST and other statements that client tools send to any MySQL server.
 
 use crate::exec::answer::RowSet;
 use crate::exec::context::Context;
@@ -9,10 +9,9 @@ use crate::exec::variables;
 use coffer_fe_meta::error::{ErrorKind, Result};
 use coffer_stdx::time::now_ms;
 
-/// The code of a note.
+/// Error code shown for notes in SHOW WARNINGS.
 const NOTE: &str = "1105";
 
-/// SHOW VARIABLES.
 pub(in crate::exec) fn variables(session: &Session, pattern: Option<&str>) -> RowSet {
     let mut set = RowSet::new(["Variable_name", "Value"]);
     let is_wanted = chooser(pattern);
@@ -24,7 +23,6 @@ pub(in crate::exec) fn variables(session: &Session, pattern: Option<&str>) -> Ro
     set
 }
 
-/// SHOW STATUS.
 pub(in crate::exec) fn status(context: &Context, session: &Session, pattern: Option<&str>) -> RowSet {
     let uptime = now_ms().saturating_sub(context.started_ms) / 1_000;
     let mut set = RowSet::new(["Variable_name", "Value"]);
@@ -44,7 +42,7 @@ pub(in crate::exec) fn status(context: &Context, session: &Session, pattern: Opt
     set
 }
 
-/// SHOW WARNINGS: of the statement before.
+/// SHOW WARNINGS, for the previous statement.
 pub(in crate::exec) fn warnings(session: &Session) -> RowSet {
     let mut set = errors(session);
     for warning in &session.warnings {
@@ -53,7 +51,7 @@ pub(in crate::exec) fn warnings(session: &Session) -> RowSet {
     set
 }
 
-/// SHOW ERRORS: of the statement before.
+/// SHOW ERRORS, for the previous statement.
 pub(in crate::exec) fn errors(session: &Session) -> RowSet {
     let mut set = RowSet::new(["Level", "Code", "Message"]);
     if let Some(error) = &session.error {
@@ -67,20 +65,18 @@ pub(in crate::exec) fn errors(session: &Session) -> RowSet {
     set
 }
 
-/// SHOW [FULL] PROCESSLIST: one's own connections, with ADMIN all.
+/// SHOW [FULL] PROCESSLIST: the account's own connections, or all of them with ADMIN.
 pub(in crate::exec) fn processes(context: &Context, session: &Session, full: bool) -> Result<RowSet> {
     let any = privilege::may_kill(context, session)?;
     Ok(context.processes.shown(session.account.as_deref(), any, full))
 }
 
-/// SHOW ENGINES.
 pub(in crate::exec) fn engines() -> RowSet {
     let mut set = RowSet::new(["Engine", "Support", "Comment", "Transactions", "XA", "Savepoints"]);
     set.push(["OLAP", "DEFAULT", "Analytical tables", "NO", "NO", "NO"]);
     set
 }
 
-/// SHOW COLLATION.
 pub(in crate::exec) fn collations() -> RowSet {
     let mut set = RowSet::new(["Collation", "Charset", "Id", "Default", "Compiled", "Sortlen"]);
     set.push(["utf8mb4_0900_bin", "utf8mb4", "309", "Yes", "Yes", "1"]);
@@ -88,14 +84,13 @@ pub(in crate::exec) fn collations() -> RowSet {
     set
 }
 
-/// SHOW CHARACTER SET.
 pub(in crate::exec) fn charsets() -> RowSet {
     let mut set = RowSet::new(["Charset", "Description", "Default collation", "Maxlen"]);
     set.push(["utf8mb4", "UTF-8 Unicode", "utf8mb4_0900_bin", "4"]);
     set
 }
 
-/// KILL: end a connection, or only what it is doing.
+/// KILL: closes a connection, or only interrupts its statement.
 pub fn kill(context: &Context, session: &Session, connection: u32, query_only: bool) -> Result<()> {
     let any = privilege::may_kill(context, session)?;
     context.processes.kill(connection, session.account.as_deref(), any, query_only)

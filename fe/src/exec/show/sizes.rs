@@ -1,4 +1,4 @@
-//! SHOW DATA, SHOW TABLE STATUS and ADMIN SHOW REPLICA: what the catalog says, beside what backends reported last.
+//! SHOW DATA, SHOW TABLE STATUS and ADMIN SHOW REPLICA: catalog data combined with the latest backend reports.
 
 use crate::exec::answer::RowSet;
 use crate::exec::ddl::chosen_partitions;
@@ -13,16 +13,16 @@ use coffer_fe_sql::ast::{ObjectName, RowCondition, RowFilter};
 use coffer_proto::ids::BackendId;
 use std::collections::BTreeMap;
 
-/// The quota that operators of the classic system see: there is none here.
+/// Placeholder for the quota that Doris and StarRocks show. Coffer has no quotas.
 const QUOTA_BYTES: u64 = 1 << 60;
 
-/// Sums over a table.
+/// Totals for one table.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sums {
     rows: u64,
-    /// Each tablet once.
+    /// Size counting one replica per tablet.
     bytes: u64,
-    /// All replicas.
+    /// Size of all replicas.
     replica_bytes: u64,
     replicas: u64,
     updated_ms: u64,
@@ -41,7 +41,7 @@ fn sums(table: &Table, backends: &Backends) -> Sums {
     sums
 }
 
-/// SHOW DATA: the tables of a database, or one.
+/// SHOW DATA, for all tables of a database or for one table.
 pub(in crate::exec) fn data(
     state: &State,
     backends: &Backends,
@@ -100,7 +100,6 @@ const STATUS_COLUMNS: [&str; 18] = [
     "Comment",
 ];
 
-/// SHOW TABLE STATUS.
 pub(in crate::exec) fn table_status(
     state: &State,
     backends: &Backends,
@@ -183,7 +182,7 @@ fn status_row(
     let found = backends.look(|replica| replica(tablet.id, backend));
     let behind = version < partition.visible_version;
     let status = match found {
-        // Its backend was dropped: another one is to take its place.
+        // The backend was dropped, so the replica awaits replacement.
         _ if !known => "MISSING",
         _ if !backends.alive(backend) => "DEAD",
         Replica::Bad => "BAD",

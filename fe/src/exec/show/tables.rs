@@ -15,7 +15,6 @@ use coffer_mysql::quote_identifier;
 use coffer_table::Column;
 use std::fmt::Write;
 
-/// SHOW DATABASES.
 pub(in crate::exec) fn databases(state: &State, rights: &Rights<'_>, pattern: Option<&str>) -> RowSet {
     let mut names: Vec<&str> = state.databases.values().map(|database| database.name.as_str()).collect();
     names.retain(|name| rights.sees_database(name));
@@ -55,7 +54,7 @@ pub(in crate::exec) fn tables(
     Ok(set)
 }
 
-/// Those that the conditions keep; without FULL the names alone. `Tables_in` may be followed by anything.
+/// Filters the SHOW TABLES rows, keeping only the names unless `full`. `Tables_in_` matches with any suffix.
 pub(in crate::exec) fn chosen(mut set: RowSet, mut conditions: Vec<RowCondition>, full: bool) -> Result<RowSet> {
     for condition in conditions.iter_mut().filter(|condition| !condition.column.eq_ignore_ascii_case("Table_type")) {
         condition.column.clone_from(&set.columns[0]);
@@ -68,7 +67,6 @@ pub(in crate::exec) fn chosen(mut set: RowSet, mut conditions: Vec<RowCondition>
     Ok(set)
 }
 
-/// SHOW CREATE DATABASE.
 pub(in crate::exec) fn create_database(state: &State, name: &str) -> Result<RowSet> {
     let database = state.database(name)?;
     let mut set = RowSet::new(["Database", "Create Database"]);
@@ -128,7 +126,6 @@ pub(in crate::exec) fn columns(
     Ok(set)
 }
 
-/// SHOW CREATE TABLE.
 pub(in crate::exec) fn create_table(state: &State, name: &ObjectName, current: Option<&str>) -> Result<RowSet> {
     let database = state.database_or_current(name.database.as_deref(), current)?;
     if database.view(&name.name).is_some() {
@@ -140,7 +137,7 @@ pub(in crate::exec) fn create_table(state: &State, name: &ObjectName, current: O
     Ok(set)
 }
 
-/// A statement that makes the same table again.
+/// The CREATE TABLE statement that recreates `table`.
 pub(super) fn statement(table: &Table) -> String {
     let ranges = table.partitions.values().filter_map(|part| Some((part.name.as_str(), part.range.as_ref()?)));
     coffer_ddl::create_table(&coffer_ddl::Table {

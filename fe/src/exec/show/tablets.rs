@@ -1,4 +1,4 @@
-//! SHOW PARTITIONS, TABLETS and TABLET: what the catalog says, beside what backends reported last.
+//! SHOW PARTITIONS, TABLETS and TABLET: catalog data combined with the latest backend reports.
 
 use crate::exec::answer::RowSet;
 use crate::exec::ddl::chosen_partitions;
@@ -82,10 +82,10 @@ const TABLET_PLACE_COLUMNS: [&str; 14] = [
     "DetailCmd",
 ];
 
-/// There is no cooling down: the time operators know for never.
+/// The cooldown time that means "never". Coffer has no storage cooldown.
 const NEVER: &str = "9999-12-31 23:59:59";
 
-/// SHOW PARTITIONS, in the order of the ranges.
+/// SHOW PARTITIONS, sorted by range.
 pub(in crate::exec) fn partitions(
     state: &State,
     backends: &Backends,
@@ -165,11 +165,11 @@ pub(in crate::exec) fn tablets(
     Ok(set)
 }
 
-/// A replica has no id of its own: tablet and backend name it, and the tablet's id is shown.
+/// A replica is identified by tablet and backend and has no id of its own, so the tablet id is shown.
 fn replica_row(backends: &Backends, partition: &Partition, (tablet, backend): (TabletId, BackendId)) -> Vec<String> {
     let fixed = |text: &str| text.to_owned();
     let stat = backends.tablet_stat(tablet, backend);
-    // Before the first load there is nothing on disk, which is version 1.
+    // Before the first load nothing is on disk, and the replica counts as version 1.
     let version = stat.as_ref().map_or(FIRST_VERSION, |stat| stat.version);
     let behind = stat.is_some() && version < partition.visible_version;
     let bad = stat.as_ref().is_some_and(|stat| stat.bad);
@@ -204,7 +204,7 @@ fn replica_row(backends: &Backends, partition: &Partition, (tablet, backend): (T
     ]
 }
 
-/// SHOW TABLET id. An unknown id is one row of placeholders.
+/// SHOW TABLET id. An unknown id returns one row of placeholders.
 pub(in crate::exec) fn tablet(state: &State, id: u64) -> RowSet {
     let fixed = |text: &str| text.to_owned();
     let mut set = RowSet::new(TABLET_PLACE_COLUMNS);

@@ -1,4 +1,4 @@
-//! SHOW TRANSACTION: the loads of a database, and where they stand.
+//! SHOW TRANSACTION: a database's loads and their states.
 
 use crate::exec::answer::RowSet;
 use crate::exec::filter;
@@ -9,12 +9,12 @@ use coffer_fe_meta::state::State;
 use coffer_fe_schema::text::{NONE, time};
 use coffer_fe_sql::ast::RowFilter;
 
-/// What operators call columns in conditions, beside their names.
+/// Column aliases accepted in WHERE and ORDER BY.
 const ALIASES: [(&str, &str); 2] = [("id", "TransactionId"), ("status", STATUS)];
 const STATUS: &str = "TransactionStatus";
 const SEQUENCE: &str = "VisibleSequence";
 
-/// A row per load that is open or whose label is remembered, the newest first.
+/// One row per load that is open or whose label is still retained, newest first.
 pub(in crate::exec) fn show(
     state: &State,
     (rights, current): (&Rights<'_>, Option<&str>),
@@ -40,7 +40,7 @@ pub(in crate::exec) fn show(
         "LoadedRows",
         SEQUENCE,
     ]);
-    // What was loaded into a table that is gone is shown to who may see the whole database.
+    // Loads into a dropped table are visible only to users who may see the whole database.
     let table =
         |transaction: &Transaction| database.tables.get(&transaction.table).map_or("", |table| table.name.as_str());
     let seen = |transaction: &&Transaction| {
@@ -60,7 +60,8 @@ pub(in crate::exec) fn show(
     filter::apply(set, &wanted)
 }
 
-/// Applies the conditions that a cutover polls with before any row is formatted; a database may remember millions of loads.
+/// Pre-filters by status and sequence, which a migration cutover polls on, so that millions of retained loads need not
+/// be formatted as rows.
 fn may_match(transaction: &Transaction, wanted: &RowFilter) -> bool {
     wanted.conditions.iter().all(|condition| match &condition.column {
         column if column.eq_ignore_ascii_case(STATUS) => filter::holds(transaction.state.name(), condition),

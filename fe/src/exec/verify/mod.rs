@@ -1,4 +1,4 @@
-//! VERIFY, REPAIR SNAPSHOT and CANCEL VERIFY. The statement ends when the job is recorded.
+//! VERIFY, REPAIR SNAPSHOT and CANCEL VERIFY. A statement returns once the job is recorded.
 
 mod show;
 
@@ -16,14 +16,13 @@ use coffer_fe_sql::ast::Verify;
 use coffer_proto::ids::JobId;
 use coffer_stdx::time::now_ms;
 
-/// VERIFY or REPAIR.
 pub(super) async fn submit(context: &Context, statement: &Verify) -> Result<Answer> {
     let job = coffer_fe_backup::verify::submit(&context.backup(), statement).await?;
     let info = job.map(|job| format!("Started job {job}; see SHOW VERIFY")).unwrap_or_default();
     Ok(Answer::Done(Done { info, ..Done::default() }))
 }
 
-/// CANCEL VERIFY: every running job that matches.
+/// CANCEL VERIFY: cancels every matching running job.
 pub(super) async fn cancel(context: &Context, repository: Option<&str>, job: Option<u64>) -> Result<Answer> {
     let running = context.meta.view(|state| {
         let matching = jobs(state, repository)?.filter(|one| !one.is_over() && job.is_none_or(|job| job == one.id.0));
@@ -37,7 +36,7 @@ pub(super) async fn cancel(context: &Context, repository: Option<&str>, job: Opt
     for job in running {
         match ahead(context.meta.propose(Command::CancelJob { job, error: error.clone(), now_ms: now_ms() })).await {
             Ok(_) => cancelled += 1,
-            // It ended meanwhile.
+            // The job has already ended.
             Err(error) if error.kind() == ErrorKind::Conflict => {}
             Err(error) => return Err(error),
         }

@@ -94,7 +94,7 @@ fn share(share: Share) -> String {
     format!("{}%", parts_per_million / 10_000.0)
 }
 
-/// `[OK]` only once the job has finished without finding damage.
+/// The job's status cell. It is `[OK]` only once the job has finished without finding damage.
 fn verdict(job: &VerifyJob) -> String {
     let Some(result) = &job.result else {
         return if job.is_over() { status(job.error.as_ref()) } else { "[RUNNING]".to_owned() };

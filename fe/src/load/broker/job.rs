@@ -22,11 +22,11 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Starts the reason of a job that filtered too many rows.
+/// Prefix of the failure reason of a job that filtered too many rows.
 pub(crate) const QUALITY_ERROR: &str = "[DATA_QUALITY_ERROR]";
-/// Readers of one job. Each has buffers on every backend.
+/// Maximum readers per job. Each has buffers on every backend.
 const MAX_READERS: usize = 32;
-/// Bytes of all file names of one job.
+/// Maximum total length of a job's file names.
 const MAX_NAME_BYTES: usize = 16 << 20;
 /// How often progress is written to the metadata log.
 const SAVE_EVERY: Duration = Duration::from_secs(2);
@@ -51,7 +51,7 @@ pub(super) struct Job {
     pub(super) record: BrokerLoadJob,
 }
 
-/// A reader, and what it reported last.
+/// A reader and its latest progress report.
 struct Reader {
     backend: v1::BackendAddress,
     progress: v1::LoadFilesProgress,
@@ -74,7 +74,7 @@ impl Job {
             Ok(rows) => tracing::info!(transaction = %id, label, database, table, rows, "broker load committed"),
             Err(error) => {
                 tracing::info!(transaction = %id, label, database, table, %error, "broker load failed");
-                // Also after CANCEL LOAD, to discard rows that were staged since. A former leader cannot; the next one will.
+                // Abort even after CANCEL LOAD, to discard rows staged since. After a failover, the next leader aborts.
                 if let Err(error) = loads.abort(id, error.message()).await {
                     tracing::info!(transaction = %id, %error, "cannot abort a broker load");
                 }
@@ -86,7 +86,7 @@ impl Job {
         TransactionId(self.plan.transaction_id)
     }
 
-    /// Everything up to the commit.
+    /// Runs the job up to, but not including, the commit.
     async fn load(&mut self) -> Result<v1::FinishLoadRequest> {
         let loads = self.loads.clone();
         let _slot = loads.shared.broker_slots.acquire().await;
@@ -125,7 +125,7 @@ impl Job {
         Ok(shares::combine(self.plan.transaction_id, &written))
     }
 
-    /// How to reach the storage from the host `near`, without a location.
+    /// The storage spec, without a location, for access from the host `near`.
     fn storage(&self, near: &str, turn: u64) -> Result<v1::StorageSpec> {
         let shared = &self.loads.shared;
         let brokers = match &self.spec.broker {
@@ -244,7 +244,7 @@ async fn root_cause<T>(first: Error, mut updates: impl Stream<Item = Result<T>> 
     tokio::time::timeout(CAUSE_WITHIN, cause).await.ok().flatten().unwrap_or(first)
 }
 
-/// Returns when the job must stop: it was cancelled or timed out, or this frontend no longer leads.
+/// Returns when the job must stop: it was cancelled or timed out, or this frontend lost leadership.
 async fn interrupted(loads: &Loads, id: TransactionId) -> Error {
     let (mut applied, mut leadership) = (loads.meta().applied(), loads.meta().leadership());
     let term = leadership.borrow().term;
@@ -260,7 +260,7 @@ async fn interrupted(loads: &Loads, id: TransactionId) -> Error {
     }
 }
 
-/// The updates of one reader. Dropping the stream stops the reader.
+/// Starts a reader and returns its progress stream. Dropping the stream stops the reader.
 fn start_reader(
     address: String,
     request: v1::LoadFilesRequest,

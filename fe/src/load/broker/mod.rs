@@ -24,7 +24,7 @@ use coffer_stdx::{Error, Result};
 use coffer_table::Schema;
 use std::time::Duration;
 
-/// Jobs that run at the same time; the others are pending.
+/// Maximum concurrent jobs; the others stay pending.
 pub(super) const RUNNING_JOBS: usize = 4;
 const CHECK_WITHIN: Duration = Duration::from_secs(15);
 
@@ -47,7 +47,7 @@ impl Loads {
         Ok(())
     }
 
-    /// Only backends know the formats and expressions that can be read.
+    /// Validates the job on a backend, because only backends know the supported formats and expressions.
     async fn check_on_backend(&self, schema: &Schema, spec: &Spec) -> Result<()> {
         let schema = serde_json::to_string(schema).map_err(|error| Error::bug(format!("schema: {error}")))?;
         let as_file = |pattern: &Pattern| v1::SourceFile {

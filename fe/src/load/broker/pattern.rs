@@ -7,9 +7,8 @@ use coffer_store::{Child, Store, path};
 use futures::TryStreamExt;
 use std::collections::BTreeMap;
 
-/// Files of one job.
 pub(super) const MAX_FILES: usize = 100_000;
-/// What the braces of one path may expand to.
+/// Maximum number of paths that one pattern's braces may expand to.
 const MAX_ALTERNATIVES: usize = 1_000;
 const MAX_PATH_BYTES: usize = 4_096;
 const WILDCARDS: [char; 3] = ['*', '?', '['];
@@ -19,7 +18,7 @@ const WILDCARDS: [char; 3] = ['*', '?', '['];
 pub(crate) struct Pattern {
     /// The directory above the first wildcard, with a trailing slash.
     pub(crate) location: String,
-    /// The rest, as written.
+    /// The rest of the path, as written.
     pub(crate) relative: String,
 }
 
@@ -32,7 +31,7 @@ enum Segment {
 }
 
 impl Pattern {
-    /// Check a path and split it.
+    /// Validates a path and splits it into location and relative part.
     pub(crate) fn parse(path: &str) -> Result<Pattern> {
         if path.len() > MAX_PATH_BYTES {
             return Err(Error::limit(format!("a path of the load is longer than {MAX_PATH_BYTES} bytes")));
@@ -100,7 +99,7 @@ impl Pattern {
     }
 }
 
-/// One item between braces: a text, or a range of numbers as wide as its first.
+/// Expands one item between braces: a literal, or a numeric range padded to the width of its first number.
 fn choices(item: &str) -> Box<dyn Iterator<Item = String> + '_> {
     let range = item.split_once("..").and_then(|(from, to)| Some((from.len(), from.parse().ok()?, to.parse().ok()?)));
     match range {
@@ -153,8 +152,8 @@ async fn walk(store: &dyn Store, segments: &[Segment], files: &mut BTreeMap<Stri
     Ok(())
 }
 
-/// Whether a wildcard skips this name: Hadoop and Spark keep checksums and unfinished output so. A pattern that spells out
-/// the prefix or suffix matches it, and `_column=value` is a partition.
+/// Whether a wildcard skips this name, as Hadoop and Spark use such names for checksums and unfinished output. A
+/// pattern that spells out the prefix or suffix still matches, and `_column=value` is a partition directory.
 fn is_hidden(name: &str, pattern: &str) -> bool {
     const COPYING: &str = "._COPYING_";
     let begins = |prefix: char| name.starts_with(prefix) && !pattern.starts_with(prefix);

@@ -3,8 +3,8 @@
 use coffer_proto::v1;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The clauses of each reader: at most `readers` consecutive runs of files, of similar size and none empty. Replicas keep
-/// the rows in reader order, so the result is the same as if one reader had taken all files.
+/// Splits the files into at most `readers` consecutive, non-empty runs of similar size. Replicas keep rows in reader
+/// order, so the result is the same as with a single reader.
 pub(super) fn divide(mut groups: Vec<v1::FileGroup>, readers: usize) -> Vec<Vec<v1::FileGroup>> {
     let mut files = Vec::new();
     for (number, group) in groups.iter_mut().enumerate() {
@@ -52,7 +52,7 @@ pub(super) fn combine(transaction_id: u64, replies: &[v1::IngestReply]) -> v1::F
     }
 }
 
-/// Whether one reader may have supplied an AUTO_INCREMENT id that another generated. Each has checked its own.
+/// Whether one reader may have supplied an AUTO_INCREMENT id that another generated. Each reader checks its own ids.
 pub(super) fn ids_collide(readers: &[&v1::LoadFilesProgress]) -> bool {
     let overlap = |(one, other): (v1::IdSpan, v1::IdSpan)| one.first <= other.last && other.first <= one.last;
     readers.iter().enumerate().any(|(at, one)| {

@@ -1,4 +1,4 @@
-//! Decides which objects belong to jobs that are over, and why the others stay. Pure.
+//! Decides which unreferenced objects belong to ended jobs, and why the others are kept. Pure.
 
 use super::report::{Reason, Tally};
 use crate::delete::collector::{Collector, Scan};
@@ -14,7 +14,7 @@ pub(super) struct Orphan {
     pub(super) object: SnapshotObject,
     pub(super) stat: Stat,
     pub(super) jobs: BTreeSet<PackPrefix>,
-    /// Other jobs whose packs it references.
+    /// Other jobs whose packs the object references.
     pub(super) shared: BTreeSet<PackPrefix>,
     /// The objects that a drop marker lists.
     pub(super) names: BTreeSet<String>,
@@ -25,7 +25,7 @@ pub(super) struct Orphan {
 pub(super) struct Jobs {
     committed: BTreeSet<PackPrefix>,
     expired: BTreeSet<PackPrefix>,
-    /// With the holder of the lease.
+    /// Running jobs, each with its lease holder.
     running: BTreeMap<PackPrefix, String>,
     recently_active: BTreeSet<PackPrefix>,
     /// Writes at or after this time are recent.
@@ -67,7 +67,7 @@ impl Jobs {
     }
 }
 
-/// The objects of jobs that are over. The others are added to `kept`. Pure.
+/// Returns the objects of ended jobs, and adds the others to `kept`. Pure.
 pub(super) fn candidates(
     layout: &Layout,
     jobs: &Jobs,

@@ -38,7 +38,8 @@ impl PrunePlan<'_> {
         Ok(self.report())
     }
 
-    /// The plan may be stale: the sweep writes its intent, looks for references again, and deletes only what still has none.
+    /// Deletes the garbage. The plan may be stale, so the sweep writes its intent, checks for references again, and
+    /// deletes only objects that are still unreferenced.
     async fn execute(mut self) -> Result<PruneReport> {
         self.collector.sweep(&mut self.garbage).await?;
         if self.collector.unreadable.is_empty() && self.collector.locked.len() == 0 {
@@ -78,7 +79,8 @@ impl Repository {
         }
     }
 
-    /// Only reads, unless `clock` is `None`: asking the store for its time writes a probe object.
+    /// Plans a prune. Writes nothing unless `clock` is `None`, in which case reading the store's time writes a probe
+    /// object.
     async fn plan_prune<'a>(&'a self, remover: &'a Remover, clock: Option<u64>) -> Result<PrunePlan<'a>> {
         let mut collector = Collector::new(self, remover);
         (collector.salvages, collector.clock) = (false, clock);
@@ -94,12 +96,14 @@ impl Repository {
         for (id, objects) in &scan.snapshots {
             if !objects.keys().any(|object| object.kind == ObjectKind::Info) {
                 collector.mark_folder(&scan, id, &mut garbage).await?;
-                // The sweep then removes a guard that is left on its own.
+                // Add the snapshot even if it has no garbage, so that the sweep removes a leftover guard (see
+                // `protect::guard`).
                 garbage.objects.entry(id.clone()).or_default();
             }
         }
         if !collector.unreadable.is_empty() {
-            // Markers and expired leases show the next run that the packs kept now belong to jobs that are over.
+            // Keep drop markers and expired leases: they tell the next run that the packs kept now belong to ended
+            // jobs.
             garbage.objects.clear();
         }
         Ok(PrunePlan { repository: self, collector, scan, orphans, garbage, kept })
@@ -138,7 +142,7 @@ impl Repository {
         Ok(read.into_iter().flatten().collect())
     }
 
-    /// `None` if the object is gone or must be left alone, as one of a newer format must.
+    /// Reads an orphan; `None` if the object is gone or must be left alone, for example because its format is newer.
     async fn orphan(&self, snapshot: SnapshotId, object: SnapshotObject, stat: Stat) -> Result<Option<Orphan>> {
         let Ok(Some(found)) = unless_transient(self.survey_object(&snapshot, object).await)? else { return Ok(None) };
         let evidence = if found.damaged { Default::default() } else { found.evidence };

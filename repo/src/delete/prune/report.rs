@@ -17,28 +17,27 @@ pub struct PruneReport {
 pub struct PruneItem {
     /// The folder.
     pub path: String,
-    /// False if they were kept.
+    /// Whether the objects were deleted, as opposed to kept.
     pub deleted: bool,
-    /// Their number.
+    /// The number of objects.
     pub objects: u64,
-    /// Their size.
+    /// The objects' total size.
     pub bytes: u64,
-    /// Why they were deleted or kept.
+    /// Why the objects were deleted or kept.
     pub reason: String,
 }
 
-/// Why an object is deleted or kept.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reason {
     /// The only reason to delete.
     Unreferenced,
-    /// Its job took no lease and may still be running.
+    /// The object's job took no lease and may still be running.
     Recent,
     Leased {
         holder: String,
     },
     Held,
-    /// With the description of its S3 Object Lock.
+    /// Protected by S3 Object Lock, with a description of the lock.
     Locked(String),
 }
 

@@ -1,4 +1,4 @@
-//! Paths: each form, both directions, and what is refused.
+//! Tests building, parsing and rejecting repository paths.
 
 use super::*;
 use proptest::prelude::*;

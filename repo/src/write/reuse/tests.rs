@@ -1,4 +1,5 @@
-//! Which side each span is taken from. The backend's tests check the resulting rows on real tablets.
+//! Tests whether each span is taken from the base or the replica. The backend's tests check the resulting rows on real
+//! tablets.
 
 use super::*;
 
@@ -17,7 +18,7 @@ fn local(start_version: u64, end_version: u64, rows: u64) -> RowsetRecord {
     RowsetRecord { start_version, end_version, rows, files: vec![file] }
 }
 
-/// The same rowset in a pack.
+/// Like `local`, but stored in a pack.
 fn stored(start_version: u64, end_version: u64, rows: u64, number: u8) -> RowsetRecord {
     let mut rowset = local(start_version, end_version, rows);
     rowset.files[0].pack = pack(number).as_bytes().to_vec().into();

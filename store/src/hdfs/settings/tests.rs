@@ -1,4 +1,4 @@
-//! Every branch of reading an HDFS location.
+//! Tests for parsing HDFS locations and their properties.
 
 use super::*;
 
@@ -48,7 +48,7 @@ fn a_nameservice_comes_from_properties_or_from_the_configuration_folder() {
     }
     let federated = [("dfs.nameservices", "x,ns"), ("dfs.namenode.rpc-address.ns", "c:1")];
     assert_eq!(addresses(&parse("hdfs://ns/", &federated, &[]).unwrap()), ["c:1"]);
-    // A host that is no nameservice is fine when only the configuration folder lists nameservices.
+    // A plain host name is accepted when only the configuration folder lists nameservices.
     assert_eq!(addresses(&parse("hdfs://other/", &[], &HA).unwrap()), ["other:8020"]);
 }
 
@@ -75,7 +75,7 @@ fn kerberos_needs_what_a_login_needs() {
     let kerberos = settings.cluster.kerberos.unwrap();
     assert_eq!((kerberos.principal.as_deref(), kerberos.keytab.as_deref()), (Some("u@R"), Some("/k")));
     assert_eq!(settings.cluster.user, None);
-    // The keytab says it all; so does the folder's authentication; and a process may have tickets of its own.
+    // A keytab implies Kerberos, as does the site's authentication setting. The process may have its own tickets.
     let implied = parse("hdfs://h/x", &login[1..3], &[("hadoop.security.authentication", "simple")]).unwrap();
     assert_eq!(implied.cluster.properties["hadoop.security.authentication"], "kerberos");
     assert!(parse("hdfs://h/x", &[], &[secure]).unwrap().cluster.kerberos.is_some());

@@ -1,4 +1,4 @@
-//! What can happen to a leader, and how it comes back.
+//! Faults to inject into a leader, and how to undo them.
 
 use super::proxy::Network;
 use anyhow::Context;
@@ -8,16 +8,15 @@ use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 /// A fault of one frontend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// kill -9; started again later.
+    /// kill -9, followed later by a restart.
     Kill,
-    /// SIGSTOP; SIGCONT later.
+    /// SIGSTOP, followed later by SIGCONT.
     Pause,
-    /// No way to the other frontends, while backends and clients still reach it.
+    /// A network partition from the other frontends; backends and clients still reach the node.
     Cut,
 }
 
 impl Fault {
-    /// Let it happen.
     pub(crate) fn strike(self, node: &Node, network: &Network) -> Outcome {
         match self {
             Fault::Kill => node.kill(),
@@ -27,7 +26,7 @@ impl Fault {
         Ok(())
     }
 
-    /// Undo it, and wait until the cluster is whole.
+    /// Undo the fault, and wait until all nodes are alive.
     pub(crate) async fn undo(self, cluster: &Cluster, node: &Node, network: &Network) -> Outcome {
         match self {
             Fault::Kill => node.start()?,
@@ -45,7 +44,7 @@ pub(crate) fn others(cluster: &Cluster, node: &Node) -> Sql {
     Sql::new(&all.join(","))
 }
 
-/// Wait until another frontend than this one leads.
+/// Wait until a frontend other than this one is the leader.
 pub(crate) async fn replaced(cluster: &Cluster, node: &Node) -> Outcome {
     eventually("another frontend leads", READY_LIMIT, || async {
         let rows = others(cluster, node).query("SHOW FRONTENDS").await?;

@@ -1,5 +1,5 @@
-//! Several clients create, drop and look up the same names through all frontends while the leader is killed, frozen and
-//! cut off; what they were told must be one history ([`super::linear`]).
+//! Several clients create, drop and look up the same names through all frontends while the leader is killed, frozen or
+//! partitioned. The results must be linearizable ([`super::linear`]).
 
 use super::faults::{Fault, replaced};
 use super::linear::{Act, MAX_OPS, Op, is_linearizable};
@@ -14,7 +14,7 @@ use std::time::Instant;
 
 const NAMES: u64 = 6;
 const CLIENTS: u64 = 4;
-/// Operations that make a history worth a look.
+/// Minimum number of operations for a meaningful history.
 const ENOUGH: usize = 40;
 const EXISTS: u16 = 1007;
 const MISSING: u16 = 1008;
@@ -22,7 +22,7 @@ const MISSING: u16 = 1008;
 /// Operations by name.
 type History = BTreeMap<u64, Vec<Op>>;
 
-/// One client, at one frontend first and at the others when that is gone.
+/// One client. It starts at one frontend and fails over to the others.
 async fn client(
     number: u64,
     addresses: String,
@@ -54,7 +54,7 @@ async fn client(
         let end = begun.elapsed().as_micros() as u64;
         done.fetch_add(1, Ordering::Relaxed);
         let of_name = history.entry(name).or_default();
-        // Enough of this name: what is only looked up may be left out; a change may not, since others see it, and is the last.
+        // Once a name has enough operations, omit lookups. Other clients see a change, so record it and stop.
         let enough = of_name.len() + 1 >= MAX_OPS / CLIENTS as usize;
         if !enough || !matches!(act, Act::Look { .. }) {
             of_name.push(Op { act, start, end });
@@ -63,14 +63,14 @@ async fn client(
             return history;
         }
         if matches!(act, Act::MaybeCreate | Act::MaybeDrop) {
-            // A new session: in the old one the same statement would be the same request.
+            // Use a new session; in the old one, the same statement would be deduplicated as a retry.
             sql = Sql::new(&addresses);
         }
     }
     history
 }
 
-/// True: done; false: refused because of the state of the name; `None`: not known.
+/// `Some(true)` on success, `Some(false)` on the error `refusal`, and `None` if the outcome is unknown.
 fn told<T>(answer: anyhow::Result<T>, refusal: u16) -> Option<bool> {
     match answer {
         Ok(_) => Some(true),
@@ -121,7 +121,7 @@ async fn under(fault: Fault, frontends: usize) -> Outcome {
     Ok(())
 }
 
-/// With so many frontends; the long version with three and with five.
+/// Run with `frontends` frontends, or with both three and five in soak mode.
 async fn with(fault: Fault, frontends: usize) -> Outcome {
     if soak() {
         under(fault, 3).await?;

@@ -1,6 +1,6 @@
-//! The leader is lost in each state of BACKUP and of RESTORE; the next one finishes the job it finds, with the same rows.
+//! The leader is lost in each state of BACKUP and RESTORE; the next leader must finish the job with the same rows.
 //!
-//! Files in the directory of `job_hold_dir` hold a job at a state until the fault has struck and another frontend leads.
+//! Files in `job_hold_dir` hold a job in a state until the fault is injected and another frontend is the leader.
 
 use super::faults::{Fault, others, replaced};
 use super::proxy::Network;
@@ -13,7 +13,7 @@ use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 use std::path::PathBuf;
 
-/// What a held state is called when its tasks have begun.
+/// Suffix of a hold file that holds a job after the state's tasks have started.
 const BEGUN: &str = ".begun";
 const BACKUP: [&str; 6] = ["PENDING", "SNAPSHOTING", "UPLOAD_SNAPSHOT", "UPLOADING", "SAVE_META", "UPLOAD_INFO"];
 const RESTORE: [&str; 6] = ["PENDING", "SNAPSHOTING", "DOWNLOAD", "DOWNLOADING", "COMMIT", "COMMITTING"];
@@ -43,8 +43,8 @@ impl Stage {
         Ok(Stage { cluster, network, hold: hold_dir.path().to_owned(), _hold_dir: hold_dir, before })
     }
 
-    /// Submit a job, lose the leader while it is held, and wait for its end under the next leader. `hold` is the name of the
-    /// file that holds it: a state, or `<state>.begun`.
+    /// Submits a job, injects a leader fault while it is held, and waits for it to end under the next leader. `hold`
+    /// names the hold file: a state, or `<state>.begun`.
     async fn lose_leader(&self, fault: Fault, hold: &str, (submit, show): (&str, &str)) -> Outcome {
         let begun = std::time::Instant::now();
         let (held, state) = (self.hold.join(hold), hold.trim_end_matches(BEGUN));
@@ -64,7 +64,7 @@ impl Stage {
             assert_eq!(end.get(same), job.get(same), "{fault:?} at {hold}: {end:?}");
         }
         fault.undo(&self.cluster, leader, &self.network).await?;
-        // What the old leader does when it is back changes nothing.
+        // The old leader's return does not change the job.
         let after = self.cluster.sql().query(show).await?.pop();
         assert_eq!(after.map(|row| row.get("State").to_owned()).as_deref(), Some("FINISHED"));
         said(&format!("{fault:?} at {hold}: {} ms", begun.elapsed().as_millis()));
@@ -75,7 +75,6 @@ impl Stage {
         let label = format!("b_{fault:?}_{state}").replace('.', "_").to_lowercase();
         let submit = format!("BACKUP SNAPSHOT d.{label} TO r ON (t)");
         self.lose_leader(fault, state, (&submit, "SHOW BACKUP FROM d")).await?;
-        // Good for a restore.
         let timestamp = self.cluster.sql().timestamp("r", &label).await?;
         let restore = format!(
             "RESTORE SNAPSHOT d.{label} FROM r ON (t AS {label}) PROPERTIES ('force_download' = 'true', \"backup_timestamp\" = \"{timestamp}\")"
@@ -134,7 +133,7 @@ async fn run(fault: Fault, backups: &[&str], restores: &[&str]) -> Outcome {
     Ok(())
 }
 
-/// States whose tasks run when the leader is lost; with the others there is none.
+/// Hold files at which tasks are still running when the leader is lost; at the others, none are.
 const BUSY_BACKUP: [&str; 4] = ["SNAPSHOTING.begun", "UPLOADING.begun", "SAVE_META.begun", "UPLOAD_INFO.begun"];
 const BUSY_RESTORE: [&str; 3] = ["SNAPSHOTING.begun", "DOWNLOADING.begun", "COMMIT.begun"];
 
@@ -160,7 +159,7 @@ async fn jobs_go_on_when_the_leader_is_cut_off() -> Outcome {
     run(Fault::Cut, &BUSY_BACKUP, &BUSY_RESTORE).await
 }
 
-/// Whether nothing that a restore downloaded waits to be moved into place.
+/// Whether all files that a restore downloaded have been moved into place.
 fn activated(cluster: &Cluster) -> anyhow::Result<bool> {
     let left = cluster.of("be-").map(|node| files_of(&node.data.join("restore"), ".parquet"));
     Ok(left.collect::<anyhow::Result<Vec<_>>>()?.concat().is_empty())
@@ -175,7 +174,7 @@ async fn a_restore_waits_for_earlier_loads_into_what_it_replaces_also_under_the_
     sql.job_finished("SHOW BACKUP FROM d").await?;
     let timestamp = sql.timestamp("r", "s").await?;
     sql.run("ADMIN SET FRONTEND CONFIG (\"publish_timeout_ms\" = \"100\")").await?;
-    // A load is committed, and its rows are out of reach, so that no backend can publish it.
+    // Commit a load whose staged files are made inaccessible, so that no backend can publish it.
     let load = StreamLoad::new(cluster.frontend(), "d", "t").header("two_phase_commit", "true");
     let id = load.must_succeed(csv(4, 500, 100)).await?["TxnId"].to_string();
     let staged =
@@ -198,7 +197,7 @@ async fn a_restore_waits_for_earlier_loads_into_what_it_replaces_also_under_the_
         Ok(())
     })
     .await?;
-    // It waits for the load, and says so when it has waited long enough.
+    // The restore waits for the load, and adds a warning if the wait times out.
     let row = sql.query(show).await?.pop().context("a restore")?;
     assert!(row.get("State") == "COMMIT" || row.get("Warnings").contains("with a load"), "{row:?}");
     assert_eq!(sql.scalar("SELECT count(*) FROM d.t").await?, "500");
@@ -230,7 +229,7 @@ async fn a_leader_that_wakes_late_writes_nothing() -> Outcome {
     let (show, mut sql) = ("SHOW BACKUP FROM d", others(&stage.cluster, leader));
     sql.run("BACKUP SNAPSHOT d.late TO r ON (t)").await?;
     in_state(&mut sql, show, "UPLOAD_INFO").await?;
-    // It sleeps just before the write that would make the backup one.
+    // Freeze the leader just before the write that would commit the backup.
     leader.pause()?;
     replaced(&stage.cluster, leader).await?;
     let mut sql = others(&stage.cluster, leader);
@@ -247,7 +246,7 @@ async fn a_leader_that_wakes_late_writes_nothing() -> Outcome {
     std::fs::remove_file(&held)?;
     leader.resume()?;
     stage.cluster.until_alive().await?;
-    // It knows by now that another leads; what it did before that would have left traces.
+    // Once the old leader is a follower, any stale write that it made would be visible in the repository.
     eventually("it follows", READY_LIMIT, || async {
         let rows = Sql::new(&leader.mysql).query(show).await?;
         anyhow::ensure!(rows.last().is_some_and(|row| row.get("State") == "CANCELLED"), "{rows:?}");
@@ -259,7 +258,7 @@ async fn a_leader_that_wakes_late_writes_nothing() -> Outcome {
     stage.cluster.sql().job_finished(show).await.map(|_| ())
 }
 
-/// Files below a directory whose path contains these words.
+/// Files below a directory whose path contains `words`.
 fn files_of(dir: &std::path::Path, words: &str) -> anyhow::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let mut open = vec![dir.to_owned()];

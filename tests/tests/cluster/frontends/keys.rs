@@ -1,5 +1,5 @@
-//! The key of the metadata's secrets is not replicated: a frontend that joins without it says which file is missing, makes no
-//! key of its own, and takes the file as soon as it is copied, as docs/security.md tells operators to.
+//! The metadata key is not replicated. A frontend that joins without it reports the missing file, does not generate its
+//! own key, and picks up the file once it is copied, as docs/security.md instructs.
 
 use super::members::at;
 use anyhow::Context;
@@ -25,7 +25,7 @@ async fn a_frontend_without_the_key_names_the_file_and_takes_it_without_a_restar
         Ok(())
     })
     .await?;
-    // The others tell it before they lead.
+    // The other frontends report the missing key while they are still followers.
     eventually("each frontend without the key says so", READY_LIMIT, || async {
         for row in at(first).query("SHOW FRONTENDS").await? {
             let port = format!(":{}", row.get("QueryPort"));
@@ -38,7 +38,7 @@ async fn a_frontend_without_the_key_names_the_file_and_takes_it_without_a_restar
     .await?;
     at(first).run(&repository("r")).await?;
 
-    // Whichever frontend leads now, it has no key.
+    // Neither candidate for the next leader has the key.
     first.kill();
     let leader = eventually("another frontend leads", READY_LIMIT, || async {
         let leader = cluster.leader().await?;

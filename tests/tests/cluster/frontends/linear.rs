@@ -1,29 +1,28 @@
-//! Is a history of CREATE, DROP and look-ups of one name linearizable? Each operation must seem to happen at one moment
-//! between its start and its end, and its answer must be right at that moment.
+//! Checks that a history of CREATE, DROP and lookups of one name is linearizable: each operation must appear to take
+//! effect at one instant between its start and its end, with a result that is correct at that instant.
 //!
-//! The search (Wing and Gong's, with the visited states of Lowe's) tries the operations that may come next; names do not
-//! influence each other, so each is checked alone. An operation without a clear answer may have happened at any time after
-//! its start, or never.
+//! The search (Wing and Gong's, with Lowe's cache of visited states) tries the operations that may come next. Names are
+//! independent, so each is checked alone. An operation with an unknown result may take effect at any time after its
+//! start, or never.
 
 use std::collections::HashSet;
 
-/// What was asked, and what was answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Act {
-    /// CREATE: done, or it existed.
+    /// CREATE; `done` is false if the name already existed.
     Create { done: bool },
-    /// DROP: done, or it did not exist.
+    /// DROP; `done` is false if the name did not exist.
     Drop { done: bool },
-    /// Looked up.
+    /// A lookup; `there` is whether the name existed.
     Look { there: bool },
-    /// CREATE whose answer was lost.
+    /// A CREATE whose response was lost.
     MaybeCreate,
-    /// DROP whose answer was lost.
+    /// A DROP whose response was lost.
     MaybeDrop,
 }
 
 impl Act {
-    /// The state after it, if its answer is right in `there`.
+    /// Whether the name exists after the operation; `None` if its result is inconsistent with the prior state `there`.
     fn apply(self, there: bool) -> Option<bool> {
         match self {
             Act::Create { done } => (done != there).then_some(true),
@@ -39,7 +38,7 @@ impl Act {
     }
 }
 
-/// An operation with the times it was begun and answered, on one clock.
+/// An operation with its start and end times, on one clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Op {
     pub(crate) act: Act,
@@ -47,10 +46,9 @@ pub(crate) struct Op {
     pub(crate) end: u64,
 }
 
-/// At most so many operations of one name.
 pub(crate) const MAX_OPS: usize = 128;
 
-/// Whether there is an order, from a name that does not exist.
+/// Whether the operations have a valid order, starting from a name that does not exist.
 pub(crate) fn is_linearizable(ops: &[Op]) -> bool {
     assert!(ops.len() <= MAX_OPS, "{} operations of one name", ops.len());
     let sure = ops.iter().enumerate().filter(|(_, op)| op.act.is_sure()).fold(0_u128, |bits, (at, _)| bits | 1 << at);
@@ -86,10 +84,10 @@ fn histories_are_told_apart() {
     let good: [&[Op]; 6] = [
         &[],
         &[op(created, 0, 1), op(there, 2, 3), op(dropped, 4, 5), op(away, 6, 7)],
-        // At the same time, either order.
+        // Concurrent operations may take effect in either order.
         &[op(created, 0, 9), op(away, 1, 8), op(there, 2, 7)],
         &[op(created, 0, 9), op(existed, 1, 8), op(dropped, 10, 11)],
-        // A lost answer that took effect late, and one that never did.
+        // An operation with a lost response that took effect late, and one that never did.
         &[op(Act::MaybeCreate, 0, 1), op(away, 2, 3), op(there, 4, 5)],
         &[op(Act::MaybeDrop, 0, 1), op(created, 2, 3), op(there, 4, 5)],
     ];
@@ -97,12 +95,12 @@ fn histories_are_told_apart() {
         assert!(is_linearizable(history), "{history:?}");
     }
     let bad: [&[Op]; 5] = [
-        // A read that misses what was acknowledged before.
+        // A read that misses an acknowledged write.
         &[op(created, 0, 1), op(away, 2, 3)],
-        // Done twice.
+        // The same CREATE succeeds twice.
         &[op(created, 0, 1), op(created, 2, 3)],
         &[op(there, 0, 1)],
-        // Came and went without anybody doing it.
+        // The name appears or disappears without an operation.
         &[op(created, 0, 1), op(dropped, 2, 3), op(there, 4, 5)],
         &[op(created, 0, 1), op(there, 2, 3), op(away, 4, 5)],
     ];

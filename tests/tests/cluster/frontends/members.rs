@@ -1,4 +1,4 @@
-//! Frontends join and leave, and each of them takes every statement.
+//! Frontends join and leave, and each of them accepts every statement.
 
 use super::faults::{others, replaced};
 use anyhow::Context;
@@ -8,7 +8,6 @@ use coffer_tests::http::StreamLoad;
 use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 
-/// A session with this frontend.
 pub(crate) fn at(node: &Node) -> Sql {
     Sql::new(&node.mysql)
 }
@@ -28,7 +27,7 @@ async fn any_frontend_takes_any_statement() -> Outcome {
         load.must_succeed(csv(7, 0, 200)).await?;
         sql.run("INSERT INTO t (id, day, note) VALUES (1000, '2024-01-05', 'by hand')").await?;
         assert_eq!(sql.scalar("SELECT count(*) FROM t").await?, "201");
-        // What one frontend acknowledged, every other sees at once.
+        // A write acknowledged by one frontend is immediately visible on all others.
         for other in &frontends {
             assert_eq!(at(other).scalar(&format!("SELECT count(*) FROM d{n}.t")).await?, "201");
             assert!(at(other).table("SHOW DATABASES").await?.contains(&vec![format!("d{n}")]));
@@ -61,7 +60,7 @@ async fn any_frontend_takes_any_statement() -> Outcome {
     the_session_goes_along(frontends[2]).await
 }
 
-/// What is granted and taken at one frontend counts for the next statement at any.
+/// A grant or revoke on one frontend applies to the next statement on any frontend.
 async fn rights_hold_everywhere(frontends: &[&Node]) -> Outcome {
     let mut root = at(frontends[0]);
     root.run("CREATE USER eve IDENTIFIED BY 'x'").await?;
@@ -77,7 +76,7 @@ async fn rights_hold_everywhere(frontends: &[&Node]) -> Outcome {
     Ok(())
 }
 
-/// Each frontend lists the connections of all, and ends them.
+/// Each frontend can list and kill the connections of all frontends.
 async fn connections_are_found_everywhere(frontends: &[&Node]) -> Outcome {
     let mut root = at(frontends[0]);
     let mut sleeper = at(frontends[1]);
@@ -97,7 +96,7 @@ async fn connections_are_found_everywhere(frontends: &[&Node]) -> Outcome {
     Ok(())
 }
 
-/// A statement that ran at the leader leaves the session as if it had run here.
+/// A statement forwarded to the leader updates the session as if it had run locally.
 async fn the_session_goes_along(node: &Node) -> Outcome {
     let mut sql = at(node);
     sql.run("CREATE DATABASE passing").await?;
@@ -114,7 +113,7 @@ async fn frontends_come_and_go_and_strangers_are_refused_by_name() -> Outcome {
     let cluster = Cluster::builder().frontends(4).backends(1).brokers(0).strangers().start().await?;
     let [first, second, third, fourth] = ["fe-1", "fe-2", "fe-3", "fe-4"].map(|name| cluster.node(name));
     eventually("the first leads", READY_LIMIT, || async { at(first).query("SHOW DATABASES").await }).await?;
-    // Who was not added is refused by name, with what to do.
+    // An unregistered frontend is rejected with its address and the fix.
     second.start()?;
     stopped_because(second, &[&second.grpc, "ADD FOLLOWER"]).await?;
     for node in [second, third] {
@@ -132,7 +131,7 @@ async fn frontends_come_and_go_and_strangers_are_refused_by_name() -> Outcome {
     assert!(wrong.message.contains("it is OBSERVER"), "{wrong:?}");
     let leader = at(second).error(&format!("ALTER SYSTEM DROP FOLLOWER \"{}\"", first.grpc)).await?;
     assert!(leader.message.contains("leads the cluster"), "{leader:?}");
-    // With the third away, the second is needed.
+    // With the third frontend down, dropping the second would lose the quorum.
     third.kill();
     let quorum = at(second).error(&format!("ALTER SYSTEM DROP FOLLOWER \"{}\"", second.grpc)).await?;
     assert!(quorum.message.contains("would lose the majority"), "{quorum:?}");
@@ -142,12 +141,12 @@ async fn frontends_come_and_go_and_strangers_are_refused_by_name() -> Outcome {
     third.start()?;
     stopped_because(third, &["frontend 3 was dropped from cluster"]).await?;
 
-    // The same place again, with an empty directory.
+    // Add the same address again, with an empty directory.
     std::fs::remove_dir_all(&third.data)?;
     at(second).run(&format!("ALTER SYSTEM ADD FOLLOWER \"{}\"", third.grpc)).await?;
     third.start()?;
     until(first, |rows| rows == "FOLLOWER Yes true,FOLLOWER Yes true,FOLLOWER Yes true").await?;
-    // A directory that was lost must not vote again under its old id.
+    // A frontend that lost its directory must not vote again under its old id.
     third.kill();
     std::fs::remove_dir_all(&third.data)?;
     third.start()?;
@@ -164,7 +163,7 @@ async fn a_frontend_of_another_cluster_is_refused_by_name() -> Outcome {
     let mut own: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(&identity)?)?;
     own["cluster_id"] = "elsewhere".into();
     std::fs::write(&identity, own.to_string())?;
-    // With a helper, it sees at once that it was meant for another cluster.
+    // With a helper configured, the frontend detects at startup that it belongs to another cluster.
     node.start()?;
     stopped_because(node, &["cannot join the cluster of the helper", "belongs to cluster elsewhere"]).await?;
     let mut config: toml::Table = toml::from_str(&std::fs::read_to_string(&node.config)?)?;
@@ -196,9 +195,9 @@ async fn five_frontends_live_through_the_loss_of_two_and_wait_without_a_majority
         cluster.of("fe-").filter(|node| ![&first.name, &second.name].contains(&&node.name)).collect();
     let mut sql = Sql::new(&left.iter().map(|node| node.mysql.as_str()).collect::<Vec<_>>().join(","));
     sql.run("CREATE DATABASE after_two").await?;
-    // It knows that this was committed, before it loses those who could tell.
+    // Make sure that this frontend has seen the commit before the quorum is lost.
     assert!(at(left[1]).table("SHOW DATABASES").await?.contains(&vec!["after_two".to_owned()]));
-    // Two of five lead nobody: a statement waits a while and says why; what is here can still be read.
+    // Two of five have no quorum: a write waits and then fails with the reason, but local reads still work.
     left[0].kill();
     let mut minority = Sql::new(&left[1].mysql);
     let refused = minority.error("CREATE DATABASE never").await?;
@@ -212,7 +211,7 @@ async fn five_frontends_live_through_the_loss_of_two_and_wait_without_a_majority
     .await
 }
 
-/// Wait until roles, votes and life of the frontends read so.
+/// Wait until the frontends' roles, votes and liveness satisfy `good`.
 async fn until(node: &Node, good: impl Fn(&str) -> bool) -> Outcome {
     eventually("the frontends are as they should be", READY_LIMIT, || async {
         let rows = at(node).query("SHOW FRONTENDS").await?;
@@ -224,7 +223,7 @@ async fn until(node: &Node, good: impl Fn(&str) -> bool) -> Outcome {
     .await
 }
 
-/// Wait until the process ended by itself and said why.
+/// Wait until the process has exited on its own, with these words in its log.
 pub(crate) async fn stopped_because(node: &Node, words: &[&str]) -> Outcome {
     let status =
         eventually("it stops by itself", READY_LIMIT, || async { node.exited().context("it still runs") }).await?;

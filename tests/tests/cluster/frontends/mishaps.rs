@@ -1,4 +1,4 @@
-//! What goes wrong with machines and by hand: lost logs, old copies, changed addresses, several dropped at once.
+//! Machine failures and operator errors: lost logs, stale copies, changed addresses and concurrent drops.
 
 use super::faults::others;
 use super::members::{at, stopped_because};
@@ -11,7 +11,6 @@ async fn three() -> anyhow::Result<Cluster> {
     Cluster::builder().frontends(3).backends(1).brokers(0).start().await
 }
 
-/// A frontend that does not lead.
 async fn follower(cluster: &Cluster) -> anyhow::Result<&Node> {
     let leader = &cluster.leader().await?.name;
     cluster.of("fe-").find(|node| node.name != *leader).context("a follower")
@@ -32,7 +31,7 @@ async fn a_dead_and_a_living_follower_are_dropped_at_once() -> Outcome {
     let drop = format!("ALTER SYSTEM DROP FOLLOWER \"{}\", \"{}\"", away[0].grpc, away[1].grpc);
     eventually("both are dropped", READY_LIMIT, || async {
         match at(leader).run(&drop).await {
-            // Done by a try before whose answer came late.
+            // An earlier attempt succeeded, but its response came too late.
             Err(error) if error.to_string().contains("does not exist") => Ok(()),
             tried => tried,
         }
@@ -106,7 +105,7 @@ async fn a_frontend_with_another_address_than_it_was_added_with_does_not_start()
     others(&cluster, node).run("CREATE DATABASE d").await
 }
 
-/// `coffer-fe init` with the configuration of a node: whether it was content, and what it said.
+/// Run `coffer-fe init` with a node's configuration. Returns whether it succeeded, and its output.
 fn init(node: &Node) -> anyhow::Result<(bool, String)> {
     let output = std::process::Command::new(&node.program).arg("init").arg("--config").arg(&node.config).output()?;
     let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).concat();
@@ -124,7 +123,8 @@ async fn a_frontend_that_lost_its_disk_begins_no_cluster_unless_told_to() -> Out
         table.insert(key.to_owned(), value.to_owned().into());
         Ok(std::fs::write(&node.config, toml::to_string(&table)?)?)
     };
-    // Loopback by a name that others could reach. What knows its cluster starts as before.
+    // Advertise an address that looks non-loopback but still reaches this machine. An initialized frontend starts as
+    // before.
     let (_, port) = node.grpc.rsplit_once(':').context("host:port")?;
     write("grpc_advertise", &format!("0.0.0.0:{port}"))?;
     node.start()?;

@@ -1,5 +1,5 @@
-//! Several frontends as real processes: who joins and leaves, where statements run, and what becomes of statements and jobs
-//! when the leader is killed, frozen, or cut off from the others.
+//! Several frontends as real processes: membership, statement forwarding, and the fate of statements and jobs when the
+//! leader is killed, frozen or partitioned.
 //!
 //! `COFFER_SOAK=1` runs every fault in every state of every job, and more rounds under load.
 
@@ -14,7 +14,6 @@ mod proxy;
 mod reach;
 mod recovery;
 
-/// Whether the long version was asked for.
 fn soak() -> bool {
     std::env::var_os("COFFER_SOAK").is_some()
 }

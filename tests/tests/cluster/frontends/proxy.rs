@@ -1,9 +1,9 @@
-//! A network between frontends that can be cut: every frontend advertises a proxy instead of its own port.
+//! Simulates network partitions between frontends: every frontend advertises a proxy instead of its own port.
 //!
-//! A proxy finds out which process connects (the socket's inode in /proc/net/tcp, then the process that holds it), so that
-//! a frontend can be cut off from the other frontends while backends still reach it. A cut swallows bytes in both
-//! directions and keeps connections open, as a lost network does; when it heals, those connections end. A cut may also be
-//! one of the calls to a frontend alone, as by a firewall: it still calls the others.
+//! A proxy identifies the connecting process (the socket's inode in /proc/net/tcp, then the process that holds it), so
+//! that a frontend can be cut off from the other frontends while backends still reach it. A cut drops bytes in both
+//! directions and keeps connections open, like a real partition; those connections close when it heals. A cut can also
+//! block only incoming calls, like a firewall, so that the frontend can still call the others.
 
 use anyhow::Context;
 use coffer_tests::cluster::Builder;
@@ -14,14 +14,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// The way to one frontend.
+/// The proxy in front of one frontend.
 struct Way {
     name: String,
     address: String,
     target: Target,
 }
 
-/// Where a proxy leads to, when that is known.
+/// A proxy's upstream address, once it is known.
 type Target = Arc<Mutex<Option<String>>>;
 
 fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -29,11 +29,11 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Who is cut off.
+/// The frontend that is cut off.
 #[derive(Debug, Clone)]
 struct Cut {
     name: String,
-    /// It does not reach the others either.
+    /// Whether its outgoing calls are blocked too.
     both_ways: bool,
 }
 
@@ -45,7 +45,6 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Proxies for this many frontends.
     pub(crate) async fn new(frontends: usize) -> anyhow::Result<Network> {
         let (cut, dir) = (watch::Sender::new(None), Arc::new(Mutex::new(None)));
         let mut ways = Vec::new();
@@ -85,12 +84,11 @@ impl Network {
         self.cut.send_replace(Some(Cut { name: name.to_owned(), both_ways: true }));
     }
 
-    /// The others cannot call this frontend; it can call them.
+    /// Block calls to this frontend from the others; its own calls still work.
     pub(crate) fn cut_inwards(&self, name: &str) {
         self.cut.send_replace(Some(Cut { name: name.to_owned(), both_ways: false }));
     }
 
-    /// Everybody reaches everybody again.
     pub(crate) fn heal(&self) {
         self.cut.send_replace(None);
     }
@@ -108,7 +106,7 @@ impl Proxy {
     async fn run(self, listener: TcpListener) {
         while let Ok((client, _)) = listener.accept().await {
             let proxy = self.clone();
-            // A connection that breaks is what this is for.
+            // Connection errors are expected here, so ignore them.
             tokio::spawn(async move { proxy.serve(client).await.ok() });
         }
     }
@@ -124,7 +122,7 @@ impl Proxy {
         let (mut up, mut down) = (vec![0; 64 << 10], vec![0; 64 << 10]);
         loop {
             if self.is_cut(from.as_deref()) {
-                // Nothing passes until the cut heals; then this connection is over.
+                // Forward nothing until the cut heals, then close the connection.
                 while self.is_cut(from.as_deref()) {
                     self.cut.changed().await?;
                 }
@@ -146,7 +144,7 @@ impl Proxy {
         }
     }
 
-    /// Whether the frontend that connected does not reach the one behind this proxy.
+    /// Whether traffic from frontend `from` to this proxy's frontend is blocked.
     fn is_cut(&self, from: Option<&str>) -> bool {
         match (self.cut.borrow().as_ref(), from) {
             (Some(cut), Some(from)) => {
@@ -157,7 +155,7 @@ impl Proxy {
     }
 }
 
-/// Reads of the table of sockets, which may miss one while others come and go.
+/// Attempts to read the socket table, which can miss an entry while other sockets open and close.
 const TABLE_READS: usize = 10;
 
 /// The inode of the socket that connects these local ports; a local port alone may belong to several.

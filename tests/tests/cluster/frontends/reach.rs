@@ -1,5 +1,5 @@
-//! Frontends that are not reached, or were away for long: they neither take the lead nor disturb who has it, and are up to
-//! date again when they are back.
+//! Frontends that are unreachable or were down for long neither become leader nor disrupt the leader, and catch up when
+//! they return.
 
 use super::faults::others;
 use super::members::at;
@@ -9,7 +9,7 @@ use coffer_tests::cluster::READY_LIMIT;
 use coffer_tests::mysql::Row;
 use coffer_tests::{Cluster, Node, Outcome, Sql, eventually};
 
-/// What a frontend says that asks for votes in vain, and one that gets them.
+/// Log messages of a frontend whose pre-vote fails, and of one whose pre-vote succeeds.
 const IN_VAIN: &str = "it does not stand for election";
 const STANDS: &str = "this frontend stands for election";
 
@@ -19,7 +19,6 @@ async fn three() -> anyhow::Result<(Network, Cluster)> {
     Ok((network, cluster))
 }
 
-/// The leader, and a frontend that follows it.
 async fn leader_and_follower(cluster: &Cluster) -> anyhow::Result<(&Node, &Node)> {
     let leader = cluster.leader().await?;
     let follower = cluster.of("fe-").find(|node| node.name != leader.name).context("a follower")?;
@@ -30,7 +29,7 @@ fn log_of(node: &Node) -> anyhow::Result<String> {
     Ok(std::fs::read_to_string(&node.log)?)
 }
 
-/// How often it said so.
+/// Number of times that `words` appears in the node's log.
 fn said(node: &Node, words: &str) -> anyhow::Result<usize> {
     Ok(log_of(node)?.matches(words).count())
 }
@@ -64,7 +63,7 @@ async fn who_is_not_reached_does_not_take_the_lead() -> Outcome {
     let (network, cluster) = three().await?;
     let (_, lonely) = leader_and_follower(&cluster).await?;
     let stood = said(lonely, STANDS)?;
-    // The others cannot call it; it can call them.
+    // Block only the calls to this frontend; it can still call the others.
     network.cut_inwards(&lonely.name);
     until_in_vain(lonely).await?;
     let mut sql = others(&cluster, lonely);
@@ -126,10 +125,10 @@ async fn a_leader_that_the_others_do_not_reach_goes_on() -> Outcome {
     for n in 0..5 {
         done(&mut at(leader), &format!("CREATE DATABASE d{n}")).await?;
     }
-    // They hear it all the same.
+    // The followers still receive the leader's log.
     until_it_has(follower, "d4").await?;
     until_not_ready(follower, "has not answered this frontend").await?;
-    // What cannot get there ends with an error, in bounded time.
+    // A statement that cannot be forwarded to the leader fails in bounded time.
     let refused = at(follower).error("CREATE DATABASE never").await?;
     assert!(refused.message.contains("not ready") || refused.message.contains("was lost"), "{refused:?}");
     network.heal();

@@ -1,4 +1,4 @@
-//! The last means: a majority of the frontends is lost for good, and one that is left becomes the cluster.
+//! Last-resort recovery: a majority of the frontends is lost permanently, and a survivor becomes the cluster.
 
 use super::members::{at, stopped_because};
 use anyhow::Context;
@@ -16,7 +16,7 @@ async fn one_of_three_becomes_the_cluster_and_the_others_come_back_empty() -> Ou
     sql.run("CREATE DATABASE d").await?;
     sql.run(&create("d.t", 2, 2)).await?;
     StreamLoad::new(first, "d", "t").must_succeed(csv(7, 0, 300)).await?;
-    // A read there that sees everything acknowledged: what it has is what the cluster has.
+    // A consistent read on this frontend ensures that it has applied all acknowledged changes.
     let before = fingerprint(&mut at(first), "d.t").await?;
     nodes.iter().for_each(|node| node.kill());
 
@@ -27,7 +27,7 @@ async fn one_of_three_becomes_the_cluster_and_the_others_come_back_empty() -> Ou
     anyhow::ensure!(done.status.success() && said.contains("WARNING"), "{said}");
     assert!(said.contains("frontends left out: 2, 3"), "{said}");
     first.start()?;
-    // The backends follow it, and every row is there.
+    // The backends accept the recovered frontend, and all rows are present.
     eventually("the rows are there", READY_LIMIT, || async {
         let now = fingerprint(&mut at(first), "d.t").await?;
         anyhow::ensure!(now == before, "{now:?}");
@@ -41,7 +41,7 @@ async fn one_of_three_becomes_the_cluster_and_the_others_come_back_empty() -> Ou
     })
     .await?;
 
-    // With what it had before, none of the others comes back.
+    // The other frontends cannot rejoin with their old data.
     others[0].start()?;
     stopped_because(others[0], &["frontend 2 was dropped from cluster"]).await?;
     for node in others {

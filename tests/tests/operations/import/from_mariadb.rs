@@ -1,4 +1,4 @@
-//! MariaDB's types and values arrive unchanged, and what cannot is reported.
+//! MariaDB's types and values are imported unchanged, and those that cannot be are reported.
 
 use super::{Importer, assert_table, interrupted, run_all};
 use crate::mariadb::MariaDb;
@@ -44,7 +44,7 @@ async fn mariadb_is_imported() -> Outcome {
     let (mut mariadb, cluster) = tokio::try_join!(MariaDb::start(&server), Cluster::builder().brokers(0).start())?;
     let address = format!("127.0.0.1:{}", mariadb.sql.scalar("SELECT @@port").await?);
     let (importer, source, target) = (Importer::new(&address, &cluster)?, &mut mariadb.sql, &mut cluster.sql());
-    // Defaults that would change what a careless client reads.
+    // Set server defaults that would change the values read by a client that does not override them.
     source.run("SET GLOBAL time_zone = '+05:00', sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'").await?;
     source.run("SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+02:00'").await?;
     values_survive(&importer, source, target).await?;
@@ -105,7 +105,7 @@ async fn every_kind_of_key_splits_a_table(importer: &Importer, source: &mut Sql)
     source.run("CREATE DATABASE split CHARSET utf8mb4").await?;
     let tables = [
         ("sparse", "k BIGINT UNSIGNED PRIMARY KEY", "seq * seq * seq * seq * seq * seq"),
-        // The source's order differs from the target's.
+        // The source's sort order differs from the target's.
         ("words", "k VARCHAR(40) PRIMARY KEY", r"concat(elt(seq % 5 + 1, 'a', 'B', 'É', '''', '\\'), md5(seq))"),
         ("bytes", "k BINARY(16) PRIMARY KEY", "unhex(md5(seq))"),
         ("days", "k DATE, KEY (k)", "if(seq % 7 = 0, NULL, '2020-01-01' + INTERVAL seq DIV 3 DAY)"),

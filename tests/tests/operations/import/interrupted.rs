@@ -1,4 +1,4 @@
-//! An import that is killed neither loses nor doubles a row.
+//! An import that is killed neither loses nor duplicates a row.
 
 use super::{Importer, assert_table};
 use anyhow::{Result, ensure};
@@ -37,7 +37,7 @@ pub(super) async fn an_import_resumes(importer: &Importer, source: &mut Sql, tar
     let loaded: u64 = target.scalar("SELECT count(*) FROM resumed.t").await?.parse()?;
     assert!((1..ROWS).contains(&loaded), "{loaded}");
 
-    // As if it had died after these loads committed, while it recorded the first of them.
+    // Simulate a crash after these loads committed, in the middle of recording the first of them.
     let text = std::fs::read_to_string(&journal)?;
     std::fs::write(&journal, &text[..text.find("\"chunk\"").unwrap_or_default()])?;
     start(importer, &journal).await?.kill().await?;

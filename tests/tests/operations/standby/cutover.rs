@@ -8,7 +8,7 @@ use coffer_tests::{Outcome, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
-/// A two-phase load that keeps a cutover in its pause until it is committed.
+/// Precommit a two-phase load, which keeps a cutover paused until the load is committed.
 async fn precommit(pair: &Pair, label: &str, first: u64) -> Outcome {
     load(pair.source.frontend(), label)
         .header("two_phase_commit", "true")
@@ -124,7 +124,7 @@ async fn a_delete_is_verified_by_its_whole_partition_and_a_changed_target_is_not
     assert!(source.error(&count("after_version = 2")).await?.message.contains("is a DELETE"));
     assert_ne!(source.scalar(&count("version = 2")).await?, source.scalar(&count("version = 3")).await?);
 
-    // Somebody opens the standby for a moment, between the last restore and its verification.
+    // Open the standby briefly, between the last restore and its verification.
     precommit(&pair, "open", FIRST_ROWS).await?;
     let child = paused(&pair).await?;
     let hold = pair.hold("target", "COMMITTING")?;
@@ -185,11 +185,11 @@ async fn a_database_is_not_promoted_while_another_cluster_takes_its_writes() -> 
     pair.run(&["--cutover"], 0).await?;
     let mut target = pair.target.sql();
 
-    // The target as a later cutover to a third cluster leaves it.
+    // Simulate the target's state after a later cutover to a third cluster.
     target.run("ALTER DATABASE shop SET PROPERTIES (\"read_only\" = \"true\")").await?;
     assert!(pair.run(&["--promote"], 2).await?.contains("no standby"));
 
-    // The target as a second standby of the source, which the cutover did not open.
+    // Make the target a second standby of the source, which the cutover did not open.
     let second = "\"read_only\" = \"\", \"standby\" = \"true\", \"cofferctl.migration\" = \"second\"";
     target.run(&format!("ALTER DATABASE shop SET PROPERTIES ({second})")).await?;
     let said = pair.run(&["--promote"], 2).await?;

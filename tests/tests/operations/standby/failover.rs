@@ -14,10 +14,10 @@ use std::time::Duration;
 
 const ROWS_PER_LOAD: u64 = 5;
 const WRITERS: u64 = 2;
-/// A writer's rest after each load, which leaves the clusters CPU time for their jobs on a busy machine too.
+/// A writer's delay after each load, which leaves CPU time for the jobs on a busy machine.
 const REST: Duration = Duration::from_millis(800);
 
-/// Clients that send each load to either cluster until one acknowledges it, or says that it has it.
+/// Clients that send each load to either cluster until one acknowledges it or reports its label as loaded.
 struct Writers<'a> {
     frontends: [&'a Node; 2],
     started: Cell<u64>,
@@ -117,7 +117,7 @@ async fn migrate(create_repository: &str) -> Outcome {
         return Err(error.context(open_work(&pair).await));
     }
     let loads = writers.acknowledged.get();
-    // As if every acknowledgement had been lost.
+    // Resend every load, as if all acknowledgements had been lost.
     for number in 0..loads {
         writers.send(1, number).await?;
     }

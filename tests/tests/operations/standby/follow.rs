@@ -238,7 +238,7 @@ async fn a_standby_follows_a_moved_frontend_but_not_one_that_went_back() -> Outc
         pair.source.metadata_tool(verb, "export").await?;
         pair.source.until_alive().await
     };
-    // A move: no pass runs between the export and the import.
+    // Move the frontend without data loss: no pass runs between the export and the import.
     follower.kill().await?;
     tool("export").await?;
     tool("import").await?;

@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 
-/// How long a step may take on a busy machine.
+/// Timeout for one step, allowing for a busy machine.
 pub(super) const LIMIT: Duration = Duration::from_secs(90);
-/// The same for a whole run of the tool. A cutover has up to eleven passes, and a cleanup.
+/// Timeout for a whole run of the tool. A cutover has up to eleven passes and a cleanup.
 const RUN_LIMIT: Duration = Duration::from_secs(480);
 /// The MySQL error for a write to a read-only or standby database.
 pub(super) const READ_ONLY: u16 = 1290;
@@ -28,12 +28,11 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    /// With a repository in a directory.
     pub(super) async fn local() -> anyhow::Result<Pair> {
         Pair::start(None, 1).await
     }
 
-    /// The source gets `shop.sales`. The target attaches repository `r` READ ONLY.
+    /// Starts both clusters. The source gets `shop.sales`, and the target attaches repository `r` READ ONLY.
     pub(super) async fn start(create_repository: Option<&str>, frontends: usize) -> anyhow::Result<Pair> {
         let dir = tempfile::tempdir()?;
         let place = dir.path().join("place");
@@ -83,7 +82,7 @@ impl Pair {
         Ok(self.command(options)?.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
     }
 
-    /// Starts `--follow`, which writes more than a pipe holds.
+    /// Starts `--follow` with standard output discarded, because it would fill a pipe.
     pub(super) fn follow(&self, options: &[&str]) -> anyhow::Result<Child> {
         let mut command = self.command(&[&["--follow", "--interval", "300ms"], options].concat())?;
         Ok(command.stdout(Stdio::null()).spawn()?)
@@ -106,7 +105,7 @@ impl Pair {
         .await
     }
 
-    /// While this file exists, the jobs of the `source` or `target` stop in that state.
+    /// Creates a hold file. While it exists, jobs of the `source` or `target` pause in that state.
     pub(super) fn hold(&self, side: &str, state: &str) -> anyhow::Result<PathBuf> {
         let path = self.dir.path().join(side).join(state);
         std::fs::write(&path, "")?;
@@ -143,7 +142,6 @@ pub(super) fn load(frontend: &Node, label: &str) -> StreamLoad {
     StreamLoad::new(frontend, "shop", "sales").header("label", label)
 }
 
-/// SHOW CREATE DATABASE.
 pub(super) async fn definition(cluster: &Cluster) -> anyhow::Result<String> {
     Ok(cluster.sql().query("SHOW CREATE DATABASE shop").await?.remove(0).get("Create Database").to_owned())
 }

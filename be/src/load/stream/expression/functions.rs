@@ -1,6 +1,7 @@
-//! The functions of expressions. Pure.
+//! The built-in functions of load expressions. Pure.
 //!
-//! What gets a NULL gives a NULL, without being called. Positions and lengths count characters, the first is 1.
+//! A NULL argument makes the result NULL without calling the function. Positions and lengths count characters, starting
+//! at 1.
 
 use super::number::{Number, Operation};
 use super::{Clock, Problem, Value};
@@ -8,19 +9,17 @@ use crate::limits::LINE_BYTES;
 use coffer_table::calendar::{DAY_US, FIRST_DAY, LAST_DAY, date_of, format_date, format_datetime};
 use coffer_table::{date_format, instant, zone};
 
-/// Microseconds of a second.
 const SECOND_US: i64 = 1_000_000;
-/// Bytes of the longest character.
+/// Maximum length of a UTF-8 character in bytes.
 const CHARACTER_BYTES: usize = 4;
 
 type Answer = Result<Value, Problem>;
 
-/// A function.
 #[derive(Debug)]
 pub(super) struct Function {
-    /// Lower case.
+    /// The name, in lower case.
     pub(super) name: &'static str,
-    /// Fewest and most arguments.
+    /// Minimum and maximum number of arguments.
     pub(super) arguments: (usize, usize),
     pub(super) work: fn(&[Value], &Clock) -> Answer,
 }
@@ -29,7 +28,6 @@ const fn function(name: &'static str, least: usize, most: usize, work: fn(&[Valu
     Function { name, arguments: (least, most), work }
 }
 
-/// All of them, by name.
 pub(super) static FUNCTIONS: &[Function] = &[
     function("abs", 1, 1, |args, _| Ok(Value::Number(number(&args[0])?.absolute()))),
     function("ceil", 1, 1, |args, _| Ok(Value::Number(number(&args[0])?.stepped(true)))),
@@ -72,7 +70,6 @@ pub(super) static FUNCTIONS: &[Function] = &[
     function("year", 1, 1, |args, clock| part(&args[0], clock, |date, _| i64::from(date.0))),
 ];
 
-/// The value as a number.
 pub(super) fn number(value: &Value) -> Result<Number, Problem> {
     match value {
         Value::Number(number) => Ok(*number),
@@ -81,7 +78,7 @@ pub(super) fn number(value: &Value) -> Result<Number, Problem> {
     }
 }
 
-/// Two numbers made one.
+/// Apply a binary arithmetic operation to the first two arguments.
 pub(super) fn calculated(args: &[Value], operation: Operation) -> Answer {
     let (left, right) = (number(&args[0])?, number(&args[1])?);
     Ok(left.apply(operation, right).map_or(Value::Null, Value::Number))
@@ -99,12 +96,12 @@ fn count(count: usize) -> Value {
     Value::Number(Number::whole(i64::try_from(count).unwrap_or(i64::MAX)))
 }
 
-/// A number of characters or digits; below zero it is none.
+/// Convert to a count of characters or digits; negative values become 0.
 fn length(value: &Value) -> Result<usize, Problem> {
     Ok(usize::try_from(number(value)?.to_whole().unwrap_or(i64::MAX)).unwrap_or(0))
 }
 
-/// Refuse a text that no column takes, before it is made.
+/// Reject a string that is too long for any column, before allocating it.
 fn check_length(bytes: usize) -> Result<(), Problem> {
     if bytes <= LINE_BYTES { Ok(()) } else { Err(Problem(format!("a text of more than {LINE_BYTES} bytes"))) }
 }
@@ -158,7 +155,7 @@ fn split_part(args: &[Value], _: &Clock) -> Answer {
     Ok(maybe(at.and_then(|at| text.split(&between).nth(at).map(str::to_owned))))
 }
 
-/// `substr(text, from [, length])`; a start below zero counts from the end.
+/// `substr(text, from [, length])`; a negative start counts from the end.
 fn substring(args: &[Value], _: &Clock) -> Answer {
     let (text, from) = (text(&args[0]), number(&args[1])?.to_whole().unwrap_or(i64::MAX));
     let wanted = args.get(2).map_or(Ok(usize::MAX), length)?;
@@ -173,7 +170,7 @@ fn time(value: &Value, clock: &Clock) -> Result<i64, Problem> {
         .ok_or_else(|| Problem(format!("'{text}' is no date or time")))
 }
 
-/// A time as text, with the digits that it has.
+/// Format a time, with six fractional digits unless it is a whole second.
 fn moment(micros: i64) -> Value {
     Value::Text(format_datetime(micros, if micros.rem_euclid(SECOND_US) == 0 { 0 } else { 6 }))
 }
@@ -183,11 +180,11 @@ fn day(micros: i64) -> Value {
 }
 
 fn days(micros: i64) -> i32 {
-    // Times are within the calendar.
+    // Times are within the supported date range, so the cast cannot overflow.
     micros.div_euclid(DAY_US) as i32
 }
 
-/// One part of a time: of its year, month and day, or of the seconds of its day.
+/// Extract a component of a time; `of` receives (year, month, day) and the seconds since midnight.
 fn part(value: &Value, clock: &Clock, of: fn((i32, u32, u32), i64) -> i64) -> Answer {
     let time = time(value, clock)?;
     Ok(Value::Number(Number::whole(of(date_of(days(time)), time.rem_euclid(DAY_US) / SECOND_US))))

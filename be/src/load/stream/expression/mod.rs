@@ -1,10 +1,12 @@
-//! What `columns` may compute: `b = a * 2`, `day = str_to_date(tmp, '%d/%m/%Y')`, `c = if(a > 0, upper(x), NULL)`. Pure.
+//! Expressions in the `columns` header: `b = a * 2`, `day = str_to_date(tmp, '%d/%m/%Y')`, `c = if(a > 0, upper(x),
+//! NULL)`. Pure.
 //!
-//! The fields of a file are texts, and become numbers or times where those are wanted. What cannot become one is a
-//! problem of its row, not a NULL, and so is a result that does not fit its column. Two texts are compared by their
-//! characters, a text and a number by value. Dividing by zero gives NULL.
+//! File fields are strings, converted to numbers or times where needed. A failed conversion rejects the row instead of
+//! producing NULL, as does a result that does not fit its column. Two strings compare by characters, a string and a
+//! number by value. Division by zero returns NULL.
 //!
-//! An expression has at most [`MAX_PARTS`] parts, which also bounds how deep it goes; no text grows beyond a line.
+//! An expression has at most [`MAX_PARTS`] nodes, which also bounds its depth. No string may exceed the line length
+//! limit.
 
 mod functions;
 mod number;
@@ -18,10 +20,10 @@ use number::{Number, Operation};
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-/// Operators, functions, columns and values of one expression.
+/// Maximum number of operators, functions, columns and literals in one expression.
 const MAX_PARTS: usize = 128;
 
-/// A value on its way.
+/// An intermediate value during evaluation.
 #[derive(Debug, Clone)]
 enum Value {
     Null,
@@ -29,11 +31,11 @@ enum Value {
     Number(Number),
 }
 
-/// Why a row has no value; for people.
+/// A user-facing message that says why an expression failed for a row.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Problem(pub String);
 
-/// What time it is, and where.
+/// A fixed current time and a time zone.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     now_us: i64,
@@ -41,17 +43,17 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// The present time in a zone.
+    /// Capture the current time, to be shown in `zone`.
     pub fn of(zone: Tz) -> Clock {
         Clock { now_us: i64::try_from(time::now_ms()).unwrap_or(0) * 1_000, zone }
     }
 
-    /// Its time zone.
+    /// The clock's time zone.
     pub fn zone(&self) -> Tz {
         self.zone
     }
 
-    /// What a clock there shows, microseconds since 1970.
+    /// The local time in the clock's zone, in microseconds since 1970.
     pub fn now(&self) -> i64 {
         zone::to_local(self.now_us, self.zone).unwrap_or(self.now_us)
     }
@@ -67,7 +69,7 @@ pub struct Expression {
     clock: Clock,
 }
 
-/// Whether a comparison holds for how two values compare.
+/// A comparison operator: tests the ordering of two values.
 type Holds = fn(Ordering) -> bool;
 
 #[derive(Debug)]
@@ -81,14 +83,14 @@ enum Part {
     Not(Box<Part>),
     And([Box<Part>; 2]),
     Or([Box<Part>; 2]),
-    /// What belongs to the first condition that holds, else the last.
+    /// CASE or `if`: the value of the first true condition, otherwise the final value.
     Choose(Vec<(Part, Part)>, Box<Part>),
-    /// The first that is not NULL.
+    /// The first argument that is not NULL.
     Coalesce(Vec<Part>),
 }
 
 impl Expression {
-    /// Understand an expression; `names` are the columns of the file.
+    /// Parse an expression; `names` are the columns of the file.
     pub fn parse(text: &str, names: &[String], clock: Clock) -> Result<Expression> {
         Expression::with_constants(text, names, &[], clock)
     }
@@ -103,12 +105,12 @@ impl Expression {
         Ok(Expression { root: parser::parse(text, names, constants)?, clock })
     }
 
-    /// The value for a row, in the form a load file would have.
+    /// Evaluate the expression for a row. Returns the value as load file text.
     pub fn value<'f>(&self, field: &dyn Fn(usize) -> Field<'f>) -> Result<Option<String>, Problem> {
         self.evaluate(&self.root, field).map(|value| value.as_text())
     }
 
-    /// The columns of the file that it reads.
+    /// The file columns that the expression reads.
     pub fn columns(&self) -> Vec<usize> {
         let (mut found, mut left) = (Vec::new(), vec![&self.root]);
         while let Some(part) = left.pop() {
@@ -201,7 +203,7 @@ impl Value {
         match self {
             Value::Null => None,
             Value::Text(text) => Some(text.clone()),
-            // A whole number is one, however it came about.
+            // Drop trailing zeros, so that an integral result prints as an integer.
             Value::Number(number) => Some(number.shortened().to_string()),
         }
     }
@@ -223,7 +225,8 @@ fn compare(left: &Value, right: &Value) -> Result<Option<Ordering>, Problem> {
 mod tests {
     use super::*;
 
-    /// Of the row `a = 7`, `b = 'x y'`, `c = NULL`, `d = '2024-02-29 12:30:05'`, a day after the beginning of 1970.
+    /// Evaluate `text` for the row `a = 7`, `b = 'x y'`, `c = NULL`, `d = '2024-02-29 12:30:05'`, with the clock at
+    /// 1970-01-02.
     fn value(text: &str) -> Result<String, String> {
         let names = ["a", "b", "C", "d"].map(str::to_owned);
         let row: [Option<&[u8]>; 4] = [Some(b"7"), Some(b"x y"), None, Some(b"2024-02-29 12:30:05")];

@@ -1,45 +1,42 @@
-//! Numbers of expressions: exact decimals as long as 38 digits do, else floating point. Pure.
+//! Numbers in load expressions: exact decimals up to 38 digits, floating point beyond that. Pure.
 
 use std::cmp::Ordering;
 
-/// Digits behind the point that a quotient may have to stay exact.
+/// Maximum fractional digits of an exact quotient.
 const QUOTIENT_DIGITS: u32 = 18;
-/// Digits of an exact number.
+/// Maximum digits of an exact number.
 const MAX_DIGITS: u32 = 38;
 
-/// A number.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Number {
-    /// `units / 10^scale`, with at most [`MAX_DIGITS`] of either.
+    /// `units / 10^scale`; precision and scale are at most [`MAX_DIGITS`].
     Exact { units: i128, scale: u32 },
-    /// Neither infinite nor no number.
+    /// Always finite.
     Float(f64),
 }
 
-/// Ways to make one number of two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
     Add,
     Subtract,
     Multiply,
     Divide,
-    /// Without what is behind the point.
+    /// Integer division: drops the fractional part.
     DivideWhole,
     Remainder,
 }
 
 impl Number {
-    /// A whole number.
     pub(super) fn whole(units: i64) -> Number {
         Number::Exact { units: i128::from(units), scale: 0 }
     }
 
-    /// `None` when it is infinite or no number.
+    /// Returns `None` for infinity and NaN.
     fn float(value: f64) -> Option<Number> {
         value.is_finite().then_some(Number::Float(value))
     }
 
-    /// Read `-12.50` or `1e3`, perhaps among blanks.
+    /// Parse `-12.50` or `1e3`, ignoring surrounding whitespace.
     pub(super) fn parse(text: &str) -> Option<Number> {
         let text = text.trim();
         if !text.bytes().any(|byte| byte.is_ascii_digit()) {
@@ -57,7 +54,6 @@ impl Number {
         fitting(units.ok()?, u32::try_from(fraction.len()).ok()?)
     }
 
-    /// The nearest floating point number.
     fn to_float(self) -> f64 {
         match self {
             Number::Exact { units, scale } => units as f64 / 10_f64.powi(scale as i32),
@@ -65,7 +61,7 @@ impl Number {
         }
     }
 
-    /// Without what is behind the point; `None` when that does not fit.
+    /// Truncate to an integer; `None` on overflow.
     pub(super) fn to_whole(self) -> Option<i64> {
         match self {
             Number::Exact { units, scale } => i64::try_from(units / 10_i128.pow(scale)).ok(),
@@ -73,12 +69,11 @@ impl Number {
         }
     }
 
-    /// Whether it counts as true.
+    /// Whether the number is non-zero.
     pub(super) fn is_true(self) -> bool {
         !matches!(self, Number::Exact { units: 0, .. }) && !matches!(self, Number::Float(0.0))
     }
 
-    /// Without its sign.
     pub(super) fn absolute(self) -> Number {
         match self {
             Number::Exact { units, scale } => Number::Exact { units: units.abs(), scale },
@@ -86,7 +81,7 @@ impl Number {
         }
     }
 
-    /// Without zeros at the end of what is behind the point.
+    /// Remove trailing zeros from the fractional part.
     pub(super) fn shortened(self) -> Number {
         match self {
             Number::Exact { units, scale } if scale > 0 && units % 10 == 0 => {
@@ -96,7 +91,7 @@ impl Number {
         }
     }
 
-    /// Half up, away from zero, to so many digits behind the point.
+    /// Round to `digits` fractional digits, with halves away from zero.
     pub(super) fn rounded(self, digits: u32) -> Number {
         match self {
             Number::Exact { units, scale } if scale > digits => {
@@ -112,7 +107,7 @@ impl Number {
         }
     }
 
-    /// The next whole number above, or below.
+    /// The ceiling if `up`, otherwise the floor.
     pub(super) fn stepped(self, up: bool) -> Number {
         match self {
             Number::Exact { units, scale } => {
@@ -124,7 +119,6 @@ impl Number {
         }
     }
 
-    /// Compare by value.
     pub(super) fn compare(self, other: Number) -> Ordering {
         match aligned(self, other) {
             Some((left, right, _)) => left.cmp(&right),
@@ -132,7 +126,7 @@ impl Number {
         }
     }
 
-    /// `None`: there is no such number, for instance after a division by zero.
+    /// Apply `operation`. Returns `None` if the result is undefined, as after a division by zero.
     pub(super) fn apply(self, operation: Operation, other: Number) -> Option<Number> {
         let divides = matches!(operation, Operation::Divide | Operation::DivideWhole | Operation::Remainder);
         if divides && !other.is_true() {
@@ -152,7 +146,7 @@ impl Number {
     }
 }
 
-/// Two exact numbers with the same scale.
+/// Rescale two exact numbers to a common scale. Returns both units and the scale.
 fn aligned(left: Number, right: Number) -> Option<(i128, i128, u32)> {
     let (Number::Exact { units: left, scale: of_left }, Number::Exact { units: right, scale: of_right }) =
         (left, right)
@@ -164,7 +158,7 @@ fn aligned(left: Number, right: Number) -> Option<(i128, i128, u32)> {
     Some((grown(left, scale - of_left)?, grown(right, scale - of_right)?, scale))
 }
 
-/// The exact result; `None` when there is none, or none that fits.
+/// The exact result; `None` if the result is inexact or overflows.
 fn exactly(left: Number, operation: Operation, right: Number) -> Option<Number> {
     if let (Operation::Multiply, Number::Exact { units: one, scale: a }, Number::Exact { units: two, scale: b }) =
         (operation, left, right)

@@ -1,4 +1,4 @@
-//! The text of an expression into its parts, the loosest operators first.
+//! Recursive descent parser for load expressions, from the lowest operator precedence to the highest.
 
 use super::functions::FUNCTIONS;
 use super::number::{Number, Operation};
@@ -24,7 +24,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// One more part. Each way into the depths passes here.
+    /// Count one more node against the limit. Every recursive path calls this, which bounds the depth.
     fn count(&mut self) -> Result<()> {
         self.parts += 1;
         if self.parts <= MAX_PARTS {
@@ -69,7 +69,7 @@ impl Parser<'_> {
 
     fn comparison(&mut self) -> Result<Part> {
         let left = self.sum()?;
-        // Longer signs first.
+        // Try longer operators first.
         let signs: [(&str, Holds); 7] = [
             ("<>", Ordering::is_ne),
             ("!=", Ordering::is_ne),
@@ -166,7 +166,6 @@ impl Parser<'_> {
         }
     }
 
-    /// Behind `CASE`.
     fn cases(&mut self) -> Result<Part> {
         let mut cases = Vec::new();
         while cases.is_empty() || self.words.eat_keyword("WHEN") {
@@ -182,7 +181,7 @@ impl Parser<'_> {
         Ok(Part::Choose(cases, Box::new(last)))
     }
 
-    /// Behind the parenthesis of a function.
+    /// Parse a function's arguments, after the opening parenthesis.
     fn arguments(&mut self) -> Result<Vec<Part>> {
         let mut parts = Vec::new();
         if self.words.eat_sign(")") {
@@ -197,7 +196,6 @@ impl Parser<'_> {
     }
 }
 
-/// A function by name.
 fn call(name: &str, arguments: Vec<Part>) -> Result<Part> {
     let (name, count) = (name.to_ascii_lowercase(), arguments.len());
     let refused = || Error::invalid(format!("columns: {name}() does not take {count} arguments"));

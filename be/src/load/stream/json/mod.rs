@@ -1,5 +1,5 @@
-//! JSON into rows: bytes into documents ([`split`]), documents into values ([`value`]), places in them ([`path`]), and
-//! values into batches ([`rows`]). Bottom to top; pure.
+//! Converts JSON to rows. Pure. Layers, bottom to top: [`split`] finds documents, [`value`] parses them, [`path`]
+//! selects values, and [`rows`] builds batches.
 
 pub mod rows;
 pub mod split;

@@ -1,4 +1,4 @@
-//! JSON documents into batches of whole rows. Documents that do not fit are left out and counted.
+//! Converts JSON documents to batches of complete rows. Invalid documents are rejected and counted.
 
 use super::split::{Frame, Splitter};
 use super::value::{Value, document, elements, members};
@@ -23,9 +23,9 @@ pub struct JsonParser {
     builder: BatchBuilder,
     rules: Rules,
     json: Json,
-    /// What the fields of a row are called.
+    /// The field names of a row.
     names: Vec<String>,
-    /// What stands for a field that a row does not have: the column's default.
+    /// The value used for each missing field: the column's default.
     absent: Vec<Option<String>>,
     /// The fields that go into JSON columns. A row has them a second time after its other fields, as JSON text.
     as_json: Vec<usize>,
@@ -36,7 +36,7 @@ pub struct JsonParser {
 }
 
 impl JsonParser {
-    /// For a file as the options say.
+    /// Create a parser for one file with these options.
     pub fn new(schema: Arc<Schema>, options: &Options) -> Result<JsonParser> {
         let Format::Json(json) = options.format.clone() else {
             return Err(Error::bug("a parser of JSON for another format"));
@@ -82,13 +82,13 @@ impl JsonParser {
         })
     }
 
-    /// More of the file; full batches go to `emit`.
+    /// Parse the next chunk of the file; full batches go to `emit`.
     pub fn feed(&mut self, chunk: &[u8], emit: impl FnMut(RecordBatch) -> Result<()>) -> Result<()> {
         self.splitter.feed(chunk);
         if self.sample.fill(chunk) { self.drain(emit) } else { Ok(()) }
     }
 
-    /// The end of the file; the last batch goes to `emit`. Returns all rows and those left out.
+    /// End the file and pass the last batch to `emit`. Returns the total row count and the rejected rows.
     pub fn finish(mut self, mut emit: impl FnMut(RecordBatch) -> Result<()>) -> Result<(u64, Rejects)> {
         self.splitter.finish();
         self.drain(&mut emit)?;
@@ -139,7 +139,7 @@ impl JsonParser {
     }
 }
 
-/// How rows lie in a document.
+/// Describes how to extract rows from a document.
 struct Shape<'a> {
     json: &'a Json,
     names: &'a [String],
@@ -152,7 +152,7 @@ struct Shape<'a> {
 type Row<'t> = Vec<Option<Cow<'t, [u8]>>>;
 
 impl Shape<'_> {
-    /// The rows of a document; an error of all of it, or of single rows.
+    /// The rows of a document. The outer error applies to the whole document, the inner ones to single rows.
     fn rows<'t>(&self, text: &'t str) -> Result<Vec<Result<Row<'t>>>> {
         let mut at = document(text)?;
         if let Some(root) = &self.json.root {
@@ -194,7 +194,8 @@ impl Shape<'_> {
         Ok(found.into_iter().enumerate().map(|(at, value)| self.field(at, value)).chain(as_json).collect())
     }
 
-    /// A string stays a string, unless it holds a serialized object or array, which Doris' connectors send that way.
+    /// The field for a JSON column. A string is encoded as a JSON string, unless it holds a serialized object or array,
+    /// as Doris' connectors send them.
     fn json_field<'t>(&self, at: usize, found: Option<Value<'t>>) -> Option<Cow<'t, [u8]>> {
         let is_serialized = |text: &str| {
             text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok()
@@ -224,7 +225,7 @@ mod tests {
     use crate::tablet::testing::schema;
     use arrow::util::display::array_value_to_string;
 
-    /// Rows as `id/name`, all rows, and the reasons of those left out.
+    /// Parse `text`. Returns the rows as `id/name`, the total row count and the reasons for rejected rows.
     fn load(headers: &[(&str, &str)], text: &str) -> Result<(Vec<String>, u64, String)> {
         let header = |name: &str| match name {
             "format" => Some(&b"json"[..]),

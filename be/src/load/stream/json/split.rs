@@ -1,29 +1,30 @@
-//! Bytes into JSON documents, chunk by chunk: lines, the elements of one outer array, or documents of any layout.
+//! Splits bytes into JSON documents, chunk by chunk: lines, the elements of one outer array, or documents of any
+//! layout.
 
 use crate::limits::LINE_BYTES;
 use coffer_stdx::{Error, Result};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// How documents follow each other.
+/// How documents are delimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Frame {
-    /// One in each line.
+    /// One document per line.
     Lines,
     /// The elements of one array.
     Elements,
-    /// One after the other, each of any number of lines.
+    /// Consecutive documents, each spanning any number of lines.
     Whole,
 }
 
-/// Cuts documents, each of at most [`LINE_BYTES`].
+/// Splits input into documents of at most [`LINE_BYTES`] each.
 #[derive(Debug)]
 pub struct Splitter {
     frame: Frame,
     buffer: Vec<u8>,
-    /// Where the next document begins.
+    /// Offset of the next document in `buffer`.
     start: usize,
-    /// What was looked at.
+    /// Offset up to which `buffer` has been scanned.
     seen: usize,
     began: bool,
     ended: bool,
@@ -32,7 +33,7 @@ pub struct Splitter {
     array: Array,
 }
 
-/// Where in the outer array the bytes looked at end.
+/// The scanner's state within the outer array.
 #[derive(Debug, Default)]
 struct Array {
     opened: bool,
@@ -41,12 +42,12 @@ struct Array {
     depth: usize,
     in_string: bool,
     escaped: bool,
-    /// A comma was the last thing between elements.
+    /// The last token between elements was a comma.
     wants_element: bool,
 }
 
 impl Splitter {
-    /// For a file of this frame.
+    /// Create a splitter for this framing.
     pub fn new(frame: Frame) -> Splitter {
         Splitter {
             frame,
@@ -60,7 +61,7 @@ impl Splitter {
         }
     }
 
-    /// More of the file.
+    /// Append the next chunk of the file.
     pub fn feed(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.start);
         self.seen -= self.start;
@@ -68,7 +69,7 @@ impl Splitter {
         self.buffer.extend_from_slice(chunk);
     }
 
-    /// That was all.
+    /// Mark the end of the input.
     pub fn finish(&mut self) {
         self.ended = true;
     }
@@ -133,7 +134,7 @@ impl Splitter {
         if !self.ended || self.buffer[self.start..].trim_ascii().is_empty() {
             return Ok(None);
         }
-        // It may have swallowed any number of rows, so it cannot count as one rejected row.
+        // The unterminated document may contain any number of rows, so it cannot count as one rejected row.
         if self.array.depth > 0 || self.array.in_string {
             let number = self.count + 1;
             return Err(Error::invalid(format!("not JSON: document {number} does not end; the file may be truncated")));
@@ -161,7 +162,6 @@ impl Splitter {
         }
     }
 
-    /// The next element of the outer array.
     fn element(&mut self) -> Result<Option<(usize, usize)>> {
         while let Some(byte) = self.buffer.get(self.seen).copied() {
             let at = self.seen;
@@ -195,7 +195,7 @@ impl Splitter {
                     let first = !std::mem::replace(&mut self.array.wants_element, byte == b',');
                     match (empty, byte) {
                         (false, _) => return Ok(Some((from, at))),
-                        // `[]`
+                        // An empty outer array.
                         (true, b']') if first && self.count == 0 => {}
                         (true, _) => return Err(Error::invalid("not JSON: an element of the outer array is missing")),
                     }
@@ -211,7 +211,7 @@ impl Splitter {
 }
 
 impl Array {
-    /// Follow a string; whether the byte belongs to one.
+    /// Track string state; returns whether `byte` is part of a string.
     fn skips(&mut self, byte: u8) -> bool {
         if self.in_string {
             match byte {

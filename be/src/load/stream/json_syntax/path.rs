@@ -1,9 +1,9 @@
-//! Places in JSON documents: `$.a.b[0]["c d"]`.
+//! JSON paths, such as `$.a.b[0]["c d"]`.
 
 use super::value::{Value, elements, members};
 use coffer_stdx::{Error, Result};
 
-/// A place; it borrows nothing.
+/// A parsed JSON path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Path {
     steps: Vec<Step>,
@@ -16,7 +16,7 @@ enum Step {
 }
 
 impl Path {
-    /// Read a path.
+    /// Parse a path.
     pub fn parse(text: &str) -> Result<Path> {
         let wrong = || Error::invalid(format!("'{text}' is no JSON path; write $.a.b[0]"));
         let mut rest = text.trim().strip_prefix('$').ok_or_else(wrong)?;
@@ -45,7 +45,7 @@ impl Path {
         Ok(Path { steps })
     }
 
-    /// What is at this place; `None` when there is nothing.
+    /// The value at this path, if any.
     pub fn find<'a>(&self, document: &Value<'a>) -> Result<Option<Value<'a>>> {
         let mut at = document.clone();
         for step in &self.steps {

@@ -1,20 +1,19 @@
-//! JSON values of a document, one level at a time: numbers stay the text that they are, so that no digit is lost, and
-//! what is nested is cut out without being read further than to its end.
+//! Parses JSON one level at a time. Numbers stay as text, so no digit is lost, and nested values are only scanned to
+//! find their end.
 
 use coffer_stdx::{Error, Result};
 use std::borrow::Cow;
 
-/// Deepest nesting.
 const MAX_DEPTH: usize = 128;
 
-/// A value.
+/// A JSON value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value<'a> {
     /// `null`
     Null,
     /// A number, `true` or `false`, as written.
     Plain(&'a str),
-    /// A string, without escapes.
+    /// A string, with escapes decoded.
     Text(Cow<'a, str>),
     /// An object, as written.
     Object(&'a str),
@@ -23,7 +22,7 @@ pub enum Value<'a> {
 }
 
 impl Value<'_> {
-    /// The form a load file would have; `None` for NULL. Objects and arrays are their JSON.
+    /// The value as a load file field; `None` for NULL. Objects and arrays yield their JSON text.
     pub fn field(&self) -> Option<&[u8]> {
         match self {
             Value::Null => None,
@@ -33,7 +32,7 @@ impl Value<'_> {
     }
 }
 
-/// The one value of a document.
+/// Parse a document that consists of exactly one value.
 pub fn document(text: &str) -> Result<Value<'_>> {
     let mut scanner = Scanner { text, at: 0 };
     let value = scanner.value()?;
@@ -89,7 +88,7 @@ impl<'a> Scanner<'a> {
         Error::invalid(format!("not JSON: {expected} expected at byte {}", self.at))
     }
 
-    /// The next byte that is no space.
+    /// Skip whitespace and return the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         let rest = &self.text.as_bytes()[self.at..];
         self.at += rest.iter().take_while(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n')).count();
@@ -163,7 +162,6 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The character of an escape that begins here.
     fn escape(&mut self) -> Result<char> {
         let kind = self.text.as_bytes().get(self.at + 1).copied().unwrap_or_default();
         self.at += 2;
@@ -189,7 +187,7 @@ impl<'a> Scanner<'a> {
                 } else {
                     first
                 };
-                // Half a character stands for none.
+                // An unpaired surrogate becomes U+FFFD.
                 char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER)
             }
             _ => return Err(self.wrong("an escape")),
@@ -204,7 +202,7 @@ impl<'a> Scanner<'a> {
         Ok(code)
     }
 
-    /// Go behind an object or array. What is in it is read when it is wanted.
+    /// Skip an object or array. Its contents are parsed on demand.
     fn skip_nested(&mut self) -> Result<()> {
         let mut open = Vec::new();
         loop {
@@ -233,7 +231,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// `-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?`
+/// Whether `text` matches `-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?`.
 fn is_number(text: &[u8]) -> bool {
     let digits = |text: &[u8]| text.iter().take_while(|byte| byte.is_ascii_digit()).count();
     let text = text.strip_prefix(b"-").unwrap_or(text);
@@ -317,7 +315,6 @@ mod tests {
         })
     }
 
-    /// The same value, level by level.
     fn same(found: &Value<'_>, wanted: &serde_json::Value) -> bool {
         match (found, wanted) {
             (Value::Null, serde_json::Value::Null) => true,

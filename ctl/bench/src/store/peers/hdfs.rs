@@ -1,4 +1,4 @@
-//! Hadoop's command line and rclone against an HDFS location.
+//! Runs the Hadoop CLI and rclone against an HDFS location.
 
 use super::{Call, Peer, Place, Way, program};
 use coffer_stdx::{Error, Result};
@@ -28,11 +28,11 @@ pub(super) fn peer(name: &str, args: &Place<'_>) -> Result<Peer> {
     Ok(Peer { name: name.to_owned(), program: program(name, args)?, environment, location, prepare: None, arguments })
 }
 
-/// `-t` is cut to twice the processors by the program itself.
+/// Arguments for `hdfs dfs`. It caps `-t` at twice the number of processors.
 fn hadoop(call: &Call<'_>) -> Vec<String> {
     let local = call.local.display().to_string();
     let words = match call.way {
-        // A folder under a new name.
+        // Uploads the local directory under the remote folder's name.
         Way::Up => vec!["-put".to_owned(), "-t".to_owned(), call.streams.to_string(), local, call.remote.clone()],
         Way::Down => vec!["-get".to_owned(), format!("{}/*", call.remote), local],
     };

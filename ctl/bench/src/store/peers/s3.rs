@@ -1,4 +1,4 @@
-//! s5cmd, rclone, the AWS command line and restic against an S3 location.
+//! Runs s5cmd, rclone, the AWS CLI and restic against an S3 location.
 
 use super::{Call, Peer, Place, Way, program};
 use coffer_stdx::{Error, Result};
@@ -33,7 +33,7 @@ pub(super) fn peer(name: &str, args: &Place<'_>) -> Result<Peer> {
         ("RCLONE_S3_ACCESS_KEY_ID", &key),
         ("RCLONE_S3_SECRET_ACCESS_KEY", &secret),
         ("RCLONE_S3_NO_CHECK_BUCKET", "true"),
-        // It encrypts whatever it writes; the password protects bytes of no worth.
+        // restic always encrypts; the password only protects generated data.
         ("RESTIC_PASSWORD", "measured"),
     ];
     let environment = environment.map(|(key, value)| (key.to_owned(), value.to_owned())).to_vec();
@@ -47,7 +47,7 @@ fn s5cmd(call: &Call<'_>) -> Vec<String> {
         Way::Up => [format!("{local}/*"), format!("{}/", call.remote)],
         Way::Down => [format!("{}/*", call.remote), format!("{local}/")],
     };
-    // As it comes: 256 workers.
+    // Keep s5cmd's default of 256 workers.
     ["--log", "error", "cp"].into_iter().map(str::to_owned).chain(paths).collect()
 }
 

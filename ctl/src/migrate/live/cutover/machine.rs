@@ -8,12 +8,12 @@ use crate::migrate::database::{Properties, STANDBY, get, is_on};
 use crate::migrate::live::marks::{self, BY_CUTOVER, Change, MIGRATION, MOVED_TO, OPENED, Phase, Role};
 use coffer_stdx::{Error, ErrorKind, Result};
 
-/// Failed steps before a run starts to roll back, and again before it gives up on that.
+/// Number of failed steps after which a run starts to roll back, and again after which it abandons the rollback.
 const MAX_SETBACKS: u32 = 60;
-/// A failed catch-up counts as this many.
+/// A failed catch-up counts as this many failed steps.
 const CATCH_UP_SETBACKS: u32 = 12;
 
-/// What is known before a step.
+/// The state observed before a step.
 #[derive(Debug)]
 pub(super) struct Facts {
     pub(super) source: Result<Properties>,
@@ -26,15 +26,15 @@ pub(super) struct Facts {
 pub(super) enum Step {
     /// Take over from earlier runs, or roll back. Either ends a pause.
     Resume(Change),
-    /// Run passes and verify them while the source takes writes.
+    /// Run passes and verify them while the source accepts writes.
     CatchUp,
     Pause(Change),
     /// Wait for open loads, run a pass and verify it.
     LastPass,
     Commit(Change),
-    /// On the target.
+    /// Open the target for writes.
     Open(Change),
-    /// On the target: let a follower continue.
+    /// Release the claim on the target, so that a follower can continue.
     Release(Change),
     Wait,
     Finish(Outcome),
@@ -58,7 +58,7 @@ enum Stage {
     Verified,
 }
 
-/// One run. A new one needs nothing from an earlier one.
+/// The state of one cutover run. A new run needs no local state from an earlier one.
 #[derive(Debug)]
 pub(super) struct Cutover {
     run: String,
@@ -66,7 +66,7 @@ pub(super) struct Cutover {
     /// Why the run rolls back.
     failure: Option<String>,
     setbacks: u32,
-    /// Why the last step failed, until the run has waited.
+    /// The error of the last step; cleared once the run has waited.
     last_error: Option<String>,
     released: bool,
 }
@@ -76,7 +76,7 @@ impl Cutover {
         Cutover { run, stage: Stage::Starting, failure: None, setbacks: 0, last_error: None, released: false }
     }
 
-    /// Rolls back, unless the cutover is committed.
+    /// Starts a rollback, unless the cutover is committed.
     pub(super) fn fail(&mut self, reason: &str) {
         if self.failure.is_none() {
             (self.failure, self.setbacks) = (Some(reason.to_owned()), 0);
@@ -127,7 +127,7 @@ impl Cutover {
         }
     }
 
-    /// The source carries this run's mark.
+    /// The next step, when the source carries this run's mark.
     fn advance(&mut self, phase: Phase, source: &Properties, facts: &Facts) -> Step {
         self.stage = self.stage.max(Stage::CatchingUp);
         if facts.overdue {

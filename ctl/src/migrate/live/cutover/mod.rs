@@ -20,18 +20,18 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use verify::{Catalog, Verified};
 
-/// Catching up ends when a round takes more than this share of the time of the one before.
+/// Catching up ends when a round takes more than this fraction of the previous round's time.
 const CONVERGED: f64 = 0.75;
 const MAX_CATCH_UP_ROUNDS: usize = 10;
 /// Time between checks for open loads.
 const DRAIN_POLL: Duration = Duration::from_millis(10);
-/// Time after a failed step.
+/// Delay after a failed step.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// A change of properties that takes longer counts as failed; the next look shows whether it was made.
+/// Timeout for a property change. After a timeout, the next read shows whether the change was applied.
 const ALTER_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Result<ExitCode> {
-    // A source that an earlier run left read-only comes first, even if the checks would now refuse.
+    // If an earlier run left the source read-only, skip the checks: resolving that pause takes priority.
     let source = link.source.properties(&args.database).await.map_err(refusal)?;
     if !matches!(marks::phase(&source).0, Phase::Paused | Phase::Committed) {
         link.prepare().await?;
@@ -47,7 +47,7 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
     let mut report = Report::new(&outcome, &link.request, &passes);
     (report.pause_seconds, report.left_behind) = (pause.map(|pause| pause.as_secs_f64()), left_behind);
     crate::migrate::report::print(args.output, &report, &report.text())?;
-    // The exit code tells which side takes writes, so a report that cannot be saved does not change it.
+    // The exit code says which side accepts writes, so a failure to save the report must not change it.
     if let Err(error) = save(dir, &report) {
         screen::complain(&format!("warning: {error}"));
     }
@@ -57,7 +57,7 @@ pub(super) async fn run(args: &MigrateArgs, mut link: Link, dir: &Path) -> Resul
     Ok(if is_moved { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Repeating a finished cutover keeps the report that has its figures.
+/// Saves the report. A rerun of a finished cutover keeps the original report, which has the measurements.
 fn save(dir: &Path, report: &Report<'_>) -> Result<()> {
     let saved = std::fs::read(dir.join("report.json")).ok();
     let saved = saved.and_then(|bytes| serde_json::from_slice::<serde_json::Value>(&bytes).ok());

@@ -32,7 +32,7 @@ pub(super) struct Report<'a> {
     reason: Option<&'a str>,
     request: &'a Request,
     passes: &'a [VerifiedPass],
-    /// From making the source read-only until one side took writes.
+    /// Time from making the source read-only until either side accepted writes.
     pub(super) pause_seconds: Option<f64>,
     pub(super) left_behind: Vec<String>,
 }

@@ -10,7 +10,7 @@ use crate::migrate::side::Cluster;
 use coffer_stdx::{Error, Result};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The version of a partition that never took a load.
+/// The version of a partition that was never loaded.
 const EMPTY_VERSION: u64 = 1;
 
 /// The tables and views of a database.
@@ -64,16 +64,15 @@ impl Catalog {
 /// The partitions that compared equal.
 #[derive(Debug, Default)]
 pub(super) struct Verified {
-    /// The source's id of each partition, which TRUNCATE and RESTORE change, and the version up to which it is equal.
+    /// The last version verified as equal, by source partition id. TRUNCATE and RESTORE change the id.
     versions: BTreeMap<u64, u64>,
-    /// The columns that each table had then.
+    /// Each table's columns at the time of the comparison.
     columns: BTreeMap<String, Columns>,
 }
 
-/// What a round read.
 #[derive(Debug, Clone, Default, serde::Serialize)]
 pub(super) struct Round {
-    /// Partitions that are known to be equal after it.
+    /// Number of partitions known to be equal after the round.
     pub(super) partitions: u64,
     pub(super) rows_read: u64,
     /// Columns that were left out, as `table.column`.

@@ -1,4 +1,4 @@
-//! The boundaries of a partition through the life of its backups. The simulated job pins version 5.
+//! Tests a partition's compaction boundaries as backups run, finish and expire. The simulated job pins version 5.
 
 use crate::simulation::World;
 use coffer_fe_meta::apply::apply;

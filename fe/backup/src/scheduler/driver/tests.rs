@@ -1,4 +1,4 @@
-//! Jobs without data, driven to their end with a repository in a directory.
+//! Runs jobs without data to completion against a local directory repository.
 
 use coffer_fe_cluster::backends::Backends;
 use coffer_fe_cluster::config::Config;
@@ -118,7 +118,7 @@ impl Place {
         shutdown
     }
 
-    /// The name of the last state.
+    /// Waits until the job is cleaned up and returns the name of its final state.
     async fn cleaned(&self, job: JobId) -> &'static str {
         let mut applied = self.meta.applied();
         let wait = async {
@@ -149,8 +149,8 @@ async fn an_empty_table_is_backed_up_without_any_backend() {
     assert_eq!((meta.tables[0].name.as_str(), meta.tables[0].partitions[0].visible_version), ("t", 1));
 }
 
-/// An S3 service that denies what comes with the key `old`, after the repository got the key `new`; it tells in which state
-/// the job was when that one came.
+/// A mock S3 server that sets the repository's access key to `new` and then denies a request signed with `old`. Returns
+/// the job's state when the first request with the new key arrives.
 async fn renewing(place: &Place, repository: RepositoryId, job: JobId, listener: TcpListener) -> &'static str {
     loop {
         let (mut connection, _) = listener.accept().await.unwrap();
@@ -237,7 +237,7 @@ async fn a_leader_writes_down_how_long_a_job_ran_and_the_next_one_goes_on_from_t
     ] {
         place.meta.propose(command).await.unwrap();
     }
-    // The one backend with the rows is away.
+    // The only backend with the rows is down.
     let first = place.drive();
     let job = place.submit("s").await;
     let mut applied = place.meta.applied();
@@ -260,7 +260,7 @@ async fn a_leader_writes_down_how_long_a_job_ran_and_the_next_one_goes_on_from_t
 async fn what_no_restore_could_read_is_seen_before_anything_is_made() {
     let place = Place::new().await;
     let table = place.meta.view(|state| state.databases[&place.db].tables.values().next().unwrap().id);
-    // The table's one partition has it, too.
+    // The table's only partition gets the same long name.
     let name = "x".repeat(40 << 20);
     place.meta.propose(Command::Define(Definition::RenameTable { db: place.db, table, name })).await.unwrap();
     let job = place.submit("s").await;
@@ -271,7 +271,7 @@ async fn what_no_restore_could_read_is_seen_before_anything_is_made() {
             applied.changed().await.unwrap();
         }
     };
-    // Unoptimised, writing the name as JSON several times is slow beside other tests.
+    // In a debug build, serializing the name several times is slow while other tests run.
     tokio::time::timeout(Duration::from_secs(180), ended).await.unwrap();
     let (snapshot_finished, error) = place.meta.view(|state| {
         let job = &state.backups[&job];
@@ -316,6 +316,6 @@ async fn what_came_late_into_the_repository_is_removed_when_the_time_has_come() 
     };
     tokio::time::timeout(Duration::from_secs(20), wait).await.unwrap();
     assert_eq!(place.store.stat(&late).await.unwrap_err().kind(), ErrorKind::NotFound);
-    // The one backend is away, and may still hold something.
+    // The only backend is down and may still hold files of the job.
     assert!(place.meta.view(|state| !state.backups[&job].is_done()));
 }

@@ -1,4 +1,4 @@
-//! The repository tasks that the leader runs itself: writing the meta, committing, and cleaning up after a cancelled backup.
+//! The leader's own repository tasks: writing `__meta`, committing, and cleaning up after a cancelled backup.
 
 use super::Runner;
 use crate::backup::bases::Bases;
@@ -11,9 +11,9 @@ use coffer_repo::{PackPrefix, SnapshotId};
 use coffer_stdx::{Error, ErrorKind, Result};
 use std::time::Duration;
 
-/// How long writing or removing what describes a snapshot may take before it is tried again.
+/// Timeout for one attempt to write or remove a snapshot's metadata.
 const REPOSITORY_WITHIN: Duration = Duration::from_secs(300);
-/// For so long a write may go on in a broker after whoever asked for it is gone; an object appears at its end.
+/// How long a broker may still complete a write after its client is gone.
 const LAST_WRITES: Duration = Duration::from_millis(1_500);
 
 impl Runner {
@@ -34,7 +34,7 @@ impl Runner {
         let content = snapshot::meta(&job);
         let meta = match snapshot::meta_ref(&content, meta) {
             Some(known) => known,
-            // Another version of Coffer wrote the meta: the info names the one of this version.
+            // Another Coffer version wrote `__meta`. Write this version's, which `__info` will reference.
             None => repository.write_meta(&id, &content).await?,
         };
         let cluster = self.context.meta.view(|state| state.cluster_id.clone());
@@ -42,7 +42,7 @@ impl Runner {
         let bases = self.bases(job.id).await?.map(Bases::ids).unwrap_or_default();
         let written = repository.commit(info, snapshot::origin(&job), &bases).await;
         if written.as_ref().is_err_and(|error| error.kind() == ErrorKind::Corrupt) {
-            // Should it be the meta that lacks, the next try finds it.
+            // Rewrite `__meta` in case it is missing, so that the retry can commit.
             repository.write_meta(&id, &content).await?;
         }
         written
@@ -67,7 +67,7 @@ impl Runner {
                 tokio::time::sleep(LAST_WRITES).await;
                 remove().await
             }
-            // Nobody knows any more where it was. One that is known and not found may only be unmounted.
+            // The repository was dropped, so skip cleanup. A registered one may be unmounted; retry that.
             Err(_) if !self.context.meta.view(|state| state.repositories.contains_key(&job.repository)) => Ok(()),
             Err(error) => Err(error),
         }

@@ -1,7 +1,7 @@
-//! Holds a job's repository lease while this leader drives the job, and secures the bases of an incremental backup under it.
+//! Holds a job's repository lease while this leader drives the job, and leases the bases of an incremental backup.
 //!
-//! Only an incremental backup waits for its lease. A restore must also work from storage that is full or refuses writes, and
-//! the uploads of a full backup are safe for a week without one.
+//! Only an incremental backup waits for its lease. A restore must also work from storage that is full or refuses
+//! writes, and the uploads of a full backup are safe for a week without one.
 
 use super::commit::within;
 use super::{Runner, gone};
@@ -16,7 +16,7 @@ use tokio::sync::{Mutex, OnceCell};
 
 /// Renewals per lease duration.
 const RENEWALS: u32 = 6;
-/// Longest wait before a failed renewal or release is retried.
+/// Maximum delay before a failed renewal or release is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -75,7 +75,7 @@ impl Runner {
             self.context.lease_attempts.record(id);
             Ok(claimed)
         };
-        // A claim rarely fails, so the index does not wait for it.
+        // Claiming a base rarely fails, so build the index concurrently.
         let (claimed, index) = futures::join!(claims, candidates.index(&repository, &job, chosen.clone()));
         let claimed: Result<Vec<bool>> = claimed;
         let usable: Vec<_> =
@@ -128,7 +128,7 @@ impl Runner {
         tokio::spawn(self.clone().retry_release(id, repository, name));
     }
 
-    /// Keeps trying for as long as the lease lasts, because it blocks other clusters until it is gone.
+    /// Retries a failed release until the lease expires, because it blocks other clusters until then.
     async fn retry_release(self, id: JobId, repository: RepositoryId, name: String) {
         let expiry = Instant::now() + Duration::from_secs(self.context.config.repository_lease_s.get());
         while Instant::now() < expiry {

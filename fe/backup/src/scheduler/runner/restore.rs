@@ -15,7 +15,7 @@ use coffer_repo::SnapshotId;
 use coffer_stdx::{Error, Result};
 use coffer_table::schema::RestoreSchema;
 
-/// What the tasks of one restore share under one leader.
+/// State shared by the tasks of one restore under one leader.
 #[derive(Default)]
 pub(super) struct Restoring {
     pub(super) placement: Kept,
@@ -24,7 +24,7 @@ pub(super) struct Restoring {
 
 impl Runner {
     pub(super) async fn prepare(&self, job: JobId, backend: BackendId, task: &Task) -> Result<Fact> {
-        // Where sizes are not known, no more is asked for than the directories: each download looks for room by itself.
+        // If sizes are unknown, request only the directories. Each download then checks for space itself.
         let share = |job: &RestoreJob| job.shares.iter().find(|(to, _)| *to == backend).map_or(0, |(_, bytes)| *bytes);
         let bytes = self.restore(job, share)?;
         let work =
@@ -33,18 +33,18 @@ impl Runner {
     }
 
     pub(super) async fn download(&self, job: JobId, backend: BackendId, part: u32, task: &Task) -> Result<Fact> {
-        // A copy of the state is cheap, and the backends are not asked under its lock.
+        // Cloning the state is cheap and avoids querying backends under its lock.
         let state = self.context.meta.view(State::clone);
         let record = state.restores.get(&job).ok_or_else(|| gone(job))?;
         let mut work = self.download_work(&state, record, part, task)?;
         let open = self.open(job, task.key, record.repository);
         let index =
             self.shared.restore.contents.index(record, &SnapshotId::new(&work.label, &work.timestamp)?, open).await?;
-        // A part that seemed damaged is read again by the next try.
+        // Drop the index on failure, so that the retry rereads a part that seemed damaged.
         index.describe(&record.manifests, &mut work).inspect_err(|_| self.shared.restore.contents.forget())?;
         let (storage, name) = self.storage((job, task.key), record.repository, backend)?;
         (work.storage, work.repository) = (Some(storage), name);
-        // A backend gives the result of a task that it did once more under the same id. It must look again for what it lost.
+        // A backend answers a repeated task id from its cache, so a repeated download needs a new id.
         let again = if record.repeats == 0 { String::new() } else { format!("/{}", record.repeats) };
         drop((state, index));
         match self.send(job, (task.key, backend), format!("download/{job}/{part}{again}"), Work::Download(work)).await?
@@ -61,7 +61,7 @@ impl Runner {
         }
     }
 
-    /// A download task without what it needs of the repository.
+    /// Builds a download task, without its storage and manifest fields.
     fn download_work(&self, state: &State, job: &RestoreJob, part: u32, task: &Task) -> Result<v1::DownloadTablets> {
         let mut tablets = restore_tablets(state, job, &task.tablets)?;
         if let RestoreState::Downloading { done } = &job.state {
@@ -85,7 +85,8 @@ impl Runner {
         })
     }
 
-    /// Erases what a restore with `purge_replaced` removed. What is missed here goes to the trash, having no claim.
+    /// Erases the tablets that a restore with `purge_replaced` removed. Any that are missed belong to no table and go
+    /// to the trash.
     pub(super) async fn purge(&self, job: JobId, backend: BackendId) -> Result<()> {
         let tablet_ids: Vec<u64> = self.context.meta.view(|state| {
             let tablets = state.restores.get(&job).into_iter().flat_map(|job| &job.purged).flat_map(Table::tablets);
@@ -123,8 +124,7 @@ fn is_own_backup(state: &State, job: &RestoreJob) -> bool {
     backups.any(|past| past.same_lineage && past.pack_prefix == plan.pack_prefix && past.timestamp == job.timestamp)
 }
 
-/// What a backend must know of each tablet it downloads. The ids of a target were given out in order, so that each tablet
-/// is found without looking at all of them.
+/// Describes the tablets of a download task. A target's tablet ids are sequential, so no lookup scans all tablets.
 pub(crate) fn restore_tablets(
     state: &State,
     job: &RestoreJob,

@@ -19,12 +19,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Tasks that examine suspects at a time.
+/// Maximum concurrent tasks that examine suspect packs.
 const EXAMINATIONS: usize = 4;
-/// Backends that a result names because they could not help with a repair.
+/// Maximum backends that a result names as unavailable for a repair.
 const MAX_NAMED_BACKENDS: usize = 10;
 
-/// What the tasks of one job share under one leader.
+/// State shared by the tasks of one verification under one leader.
 #[derive(Default)]
 pub(crate) struct Verification {
     inventory: Mutex<Arc<Inventory>>,
@@ -123,7 +123,7 @@ impl Runner {
     }
 }
 
-/// A task without its storage and repository.
+/// Builds a check task, without its storage and repository fields.
 fn work(check: PackCheck, packs: &[PackContents], damage: &[PackDamage]) -> Result<v1::CheckPacks> {
     let encoding = |error| Error::bug(format!("encode a list of packs: {error}"));
     Ok(v1::CheckPacks {
@@ -134,7 +134,7 @@ fn work(check: PackCheck, packs: &[PackContents], damage: &[PackDamage]) -> Resu
     })
 }
 
-/// Diagnoses suspects on any backend. A repair then offers what is lost to each backend in turn.
+/// Diagnoses suspect packs on any backend. A repair then asks each backend in turn to supply the lost data.
 struct OnBackends<'a> {
     runner: &'a Runner,
     job: &'a VerifyJob,
@@ -168,7 +168,7 @@ impl OnBackends<'_> {
                 Ok(remaining) => damage = remaining,
                 Err(error) => {
                     self.unavailable.lock().await.insert(backend, error);
-                    // It may have rewritten some packs before it failed.
+                    // The backend may have rewritten some packs before it failed.
                     damage = self.diagnose(&self.runner.all_backends(), &packs).await?;
                 }
             }
@@ -178,7 +178,7 @@ impl OnBackends<'_> {
         Ok(damage)
     }
 
-    /// On the first of `backends` that answers.
+    /// Diagnoses the packs on the first of `backends` that responds.
     async fn diagnose(&self, backends: &[BackendId], packs: &[PackContents]) -> Result<Vec<PackDamage>> {
         let mut outcome = Err(Error::unavailable("no backend is alive to read the packs; see SHOW BACKENDS"));
         for backend in backends.iter().filter(|backend| self.runner.context.backends.alive(**backend)) {

@@ -1,4 +1,5 @@
-//! Loads that were acknowledged before a BACKUP, and cannot be seen yet: a backup has what can be seen.
+//! Waits for loads that were acknowledged before a BACKUP but are not yet visible, since a backup contains only visible
+//! versions.
 
 use crate::context::Context;
 use crate::submit::backup::objects::Chosen;
@@ -8,10 +9,11 @@ use coffer_proto::ids::{DbId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Usually it is a matter of milliseconds; with a backend that is away it may be one of hours.
+/// Publishing usually takes milliseconds, but can take hours while a backend is down.
 const WAIT: Duration = Duration::from_secs(3);
 
-/// Wait a while until they can be seen, and say of which tables some cannot. Loads that come meanwhile are not waited for.
+/// Waits briefly for the committed loads to become visible, and reports the tables where some did not. Later loads are
+/// not awaited.
 pub(super) async fn seen(context: &Context, db: DbId, chosen: &Chosen) -> Vec<String> {
     let awaited = context.meta.view(|state| state.databases.get(&db).map(|database| committed(database, chosen)));
     let awaited = awaited.unwrap_or_default();
@@ -38,7 +40,7 @@ pub(super) async fn seen(context: &Context, db: DbId, chosen: &Chosen) -> Vec<St
     late.into_iter().map(warning).collect()
 }
 
-/// The committed versions of chosen partitions that have more than can be seen.
+/// The committed versions of the chosen partitions that have unpublished loads.
 fn committed(database: &Database, chosen: &Chosen) -> BTreeMap<PartitionId, u64> {
     let wanted = |table: &str, partition: &str| {
         let named = chosen.iter().find(|(name, _)| name == table).map(|(_, partitions)| partitions);
@@ -53,7 +55,7 @@ fn committed(database: &Database, chosen: &Chosen) -> BTreeMap<PartitionId, u64>
     partitions.map(|partition| (partition.id, partition.committed_version)).collect()
 }
 
-/// The tables of which something awaited cannot be seen.
+/// The tables in which an awaited version is not yet visible.
 fn unseen(state: &State, db: DbId, awaited: &BTreeMap<PartitionId, u64>) -> BTreeSet<String> {
     let tables = state.databases.get(&db).into_iter().flat_map(|database| database.tables.values());
     let late = tables.filter(|table| {

@@ -24,7 +24,7 @@ use coffer_stdx::time::now_ms;
 use properties::BackupOptions;
 use std::time::Duration;
 
-/// How long it may read manifests and wait for backends.
+/// Timeout for reading manifests and waiting for backends.
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What to back up, and where to.
@@ -140,21 +140,21 @@ pub(crate) async fn prepare(context: &Context, request: &BackupRequest) -> Resul
     })
 }
 
-/// The job that is about to put a snapshot under this label. Two that begin at the same moment pass both; the one that is
-/// later at the end is cancelled then.
+/// The running backup that will write this label to the repository. Two jobs that start at the same time both pass this
+/// check; the one that finishes later is cancelled.
 fn taking<'s>(state: &'s State, repository: &Repository, label: &str) -> Option<&'s BackupJob> {
-    // One place may have several names here.
+    // One location may be registered under several repository names.
     let is_there =
         |job: &BackupJob| state.repositories.get(&job.repository).is_some_and(|other| is_same(repository, other));
     let mut running = state.backups.values().filter(|job| !job.state.is_over() && job.label == label);
     running.find(|job| is_there(job))
 }
 
-/// The second of `now_ms`, or the first one after it that no job we remember took for the same label: what a cancelled job
-/// left is removed by label and second.
+/// The first timestamp from `now_ms` on that no recorded job has used with this label. It must be unique, because a
+/// cancelled job's files are removed by label and timestamp.
 fn free_timestamp(state: &State, label: &str, now_ms: u64) -> String {
     let taken = |text: &str| state.backups.values().any(|job| job.label == label && job.timestamp == text);
     let mut seconds = (0u64..).map(|later| timestamp_text(now_ms + later * 1_000));
-    // Each job takes one second at most, so there is a free one.
+    // Each job occupies only one timestamp, so the search ends.
     seconds.find(|text| !taken(text)).unwrap_or_default()
 }

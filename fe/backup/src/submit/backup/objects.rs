@@ -1,4 +1,4 @@
-//! Which tables and partitions a BACKUP takes. Pure.
+//! Selects the tables and partitions of a BACKUP. Pure.
 
 use coffer_fe_meta::catalog::database::Database;
 use coffer_fe_meta::catalog::table::Table;
@@ -8,7 +8,7 @@ use coffer_fe_sql::ast::{Objects, TableRef};
 /// Table names, each with partition names (empty: all of them); an empty list means every table.
 pub type Chosen = Vec<(String, Vec<String>)>;
 
-/// What `objects` names in a database, and what is to be said about names that name nothing.
+/// Resolves `objects` in a database. Also returns warnings, such as for names that match nothing.
 pub fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, Vec<String>)> {
     let mut warnings = Vec::new();
     let chosen = match objects {
@@ -54,7 +54,7 @@ pub fn choose(database: &Database, objects: &Objects) -> Result<(Chosen, Vec<Str
     Ok((chosen, warnings))
 }
 
-/// The number of tablets in what was chosen.
+/// The number of tablets in a selection.
 pub fn tablet_count(database: &Database, chosen: &Chosen) -> usize {
     if chosen.is_empty() {
         return database.tables.values().map(|table| table.tablets().count()).sum();
@@ -90,7 +90,7 @@ fn on(database: &Database, named: &TableRef) -> Result<(String, Vec<String>)> {
     Ok((table.name.clone(), partitions.collect::<Result<_>>()?))
 }
 
-/// What EXCLUDE leaves of a table; names that do not exist exclude nothing.
+/// The part of a table that remains after EXCLUDE. Unknown names are ignored.
 fn without(table: &Table, excluded: &[TableRef]) -> Option<(String, Vec<String>)> {
     let Some(named) = excluded.iter().find(|named| named.table == table.name) else {
         return Some((table.name.clone(), Vec::new()));

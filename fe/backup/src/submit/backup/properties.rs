@@ -1,12 +1,11 @@
-//! PROPERTIES of BACKUP and RESTORE: known keys, values and texts. Pure.
+//! Parses and validates the PROPERTIES of BACKUP and RESTORE. Pure.
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::Properties;
 
-/// Shortest timeout of a job.
 const MIN_TIMEOUT_S: u64 = 600;
 
-/// The seconds of a `timeout` property.
+/// Parses a `timeout` property, in seconds.
 pub fn timeout(value: Option<String>, default: u64) -> Result<u64> {
     let Some(value) = value else { return Ok(default) };
     let seconds: u64 = value.trim().parse().map_err(|_| Error::invalid(format!("Invalid timeout format: {value}")))?;
@@ -16,12 +15,12 @@ pub fn timeout(value: Option<String>, default: u64) -> Result<u64> {
     Ok(seconds)
 }
 
-/// Keys are known in any case.
+/// Lower-cases the keys, which are case-insensitive.
 pub fn lower_keys(properties: &Properties) -> Properties {
     properties.iter().map(|(key, value)| (key.to_ascii_lowercase(), value.clone())).collect()
 }
 
-/// Refuse keys that nobody asked for.
+/// Fails if any properties remain, reporting them as unknown.
 pub fn none_left(kind: &str, properties: &Properties) -> Result<()> {
     if properties.is_empty() {
         return Ok(());
@@ -30,14 +29,14 @@ pub fn none_left(kind: &str, properties: &Properties) -> Result<()> {
     Err(Error::invalid(format!("Unknown {kind} job properties: [{}]", keys.join(", "))))
 }
 
-/// Checked properties of a BACKUP.
+/// The validated properties of a BACKUP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BackupOptions {
-    /// Seconds.
+    /// The job timeout in seconds.
     pub timeout_s: u64,
-    /// Tables without their rows.
+    /// Back up table definitions without their rows.
     pub metadata_only: bool,
-    /// Reuse what the repository has.
+    /// Reuse data that is already in the repository.
     pub incremental: bool,
 }
 

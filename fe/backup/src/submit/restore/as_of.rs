@@ -1,4 +1,4 @@
-//! The time of `RESTORE DATABASE ... AS OF`. Pure.
+//! Parses the time in `RESTORE DATABASE ... AS OF`. Pure.
 
 use chrono::{NaiveDate, NaiveDateTime};
 use coffer_fe_meta::error::{Error, Result};
@@ -8,10 +8,10 @@ use coffer_table::zone::{ambiguity, to_utc_seconds, zone};
 const FORMATS: [&str; 4] = ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%dT%H:%M:%S%.f", "%Y-%m-%d %H:%M", "%Y-%m-%dT%H:%M"];
 /// The last second of 9999. Snapshot timestamps sort as text up to there.
 const MAX_SECONDS: u64 = 253_402_300_799;
-/// Characters of an invalid time that the error quotes.
 const MAX_QUOTED_CHARS: usize = 64;
 
-/// Abbreviations that are also names of zones. After a time they may mean another region, or winter time in summer.
+/// Abbreviations that are also zone names. They are ambiguous: the user may mean another region, or write the standard
+/// time's abbreviation for a date in daylight-saving time.
 const ABBREVIATIONS: [&str; 8] = ["CST", "EST", "MST", "HST", "CET", "EET", "MET", "WET"];
 
 /// The last millisecond since 1970 UTC that `text` includes. A time without a fraction includes its whole second.
@@ -85,7 +85,7 @@ mod tests {
             ("2026-11-22 16:18:12-05:30", "2026-11-22-21-48-12", 999),
             ("2026-11-22 16:18:12 Asia/Shanghai", "2026-11-22-08-18-12", 999),
             ("9999-12-31 23:59:59 -08:00", "9999-12-31-23-59-59", 999),
-            // Skipped and repeated by daylight saving.
+            // Times that a daylight-saving change skips and repeats.
             ("2026-03-29 02:30:00", "2026-03-29-01-00-00", 999),
             ("2026-10-25 02:30:00", "2026-10-25-00-30-00", 999),
         ] {

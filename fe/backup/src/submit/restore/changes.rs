@@ -8,11 +8,11 @@ use coffer_fe_meta::catalog::table::Partition;
 /// What happens to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// It does not exist yet.
+    /// The object does not exist yet and is created.
     Create,
-    /// The snapshot's object takes its place.
+    /// The object is replaced by the snapshot's.
     Replace,
-    /// It is removed, because of this property.
+    /// The object is dropped because of the named property.
     Drop(&'static str),
 }
 
@@ -30,11 +30,11 @@ pub enum Object {
 /// One change to the database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// What happens.
+    /// The kind of change.
     pub action: Action,
     /// The name of the table or view.
     pub table: String,
-    /// What it happens to.
+    /// The affected object.
     pub object: Object,
     /// Bytes to restore on all replicas, if known. Counted on partitions only.
     pub bytes: Option<u64>,

@@ -5,9 +5,8 @@ use coffer_repo::layout::timestamp_text;
 use coffer_repo::{Content, Listed, SnapshotEntry, SnapshotId, SnapshotStatus, SnapshotSummary};
 use std::collections::BTreeSet;
 
-/// Timestamps that an error lists.
+/// Maximum timestamps listed in an error.
 const MAX_LISTED: usize = 20;
-/// Clocks of clusters may differ by this much.
 const MAX_CLOCK_SKEW_MS: u64 = 600_000;
 
 /// The snapshot that RESTORE DATABASE uses.
@@ -42,8 +41,8 @@ pub fn only(entries: &[SnapshotEntry], label: &str, repository: &str) -> Result<
     }
 }
 
-/// The newest complete snapshot with data of `database`, taken at or before `until_ms`. Fails if an unreadable snapshot might
-/// be that one: only its info says which database it belongs to.
+/// The newest complete snapshot of `database` that has data and was taken at or before `until_ms`. Fails if an
+/// unreadable snapshot might be the right one, since only its `__info` names its database.
 pub fn newest(all: &[Listed], database: &str, until_ms: Option<u64>, repository: &str) -> Result<Choice> {
     let until = until_ms.map(timestamp_text);
     let in_time = |timestamp: &str| until.as_deref().is_none_or(|until| timestamp <= until);
@@ -102,7 +101,7 @@ pub fn newest(all: &[Listed], database: &str, until_ms: Option<u64>, repository:
     Ok(Choice { id: best.id.clone(), warnings })
 }
 
-/// Refuses to pick the newest snapshot of `database` if one is dated in the future: then the dates do not show the order.
+/// Fails if a snapshot of `database` is dated in the future, because the dates then cannot identify the newest one.
 pub fn check_dates(all: &[Listed], database: &str, now_ms: u64) -> Result<()> {
     let mut own = all.iter().filter_map(|one| one.summary.as_ref()).filter(|one| one.database == database);
     match own.find(|one| one.content == Content::All && one.backup_time_ms > now_ms + MAX_CLOCK_SKEW_MS) {

@@ -1,4 +1,4 @@
-//! Whether a table of a snapshot fits into a table that exists, and the first difference if not. Pure.
+//! Checks a snapshot's table for compatibility with an existing table, and reports the first difference. Pure.
 
 use coffer_fe_meta::catalog::table::{Partition, Table};
 use coffer_fe_meta::error::{Error, Result};
@@ -8,7 +8,8 @@ use coffer_repo::{PartitionMeta, TableMeta};
 use coffer_table::{Aggregate, Column};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Check a whole table. `alone`: partitions that are not restored do not stay, so none of them is in the way.
+/// Checks that a snapshot's table is compatible with an existing one. With `alone`, the partitions that are not
+/// restored will be dropped and so cannot conflict.
 pub(crate) fn fits(existing: &Table, wanted: &TableMeta, alone: bool) -> Result<()> {
     let name = &existing.name;
     if existing.properties.contains_key(COLOCATE_WITH) {
@@ -58,13 +59,12 @@ fn first_difference(existing: &Table, wanted: &TableMeta) -> Option<String> {
         })
 }
 
-/// Names and columns of indexes.
 fn indexes(properties: &BTreeMap<String, String>) -> BTreeSet<String> {
     let all = read_indexes(properties).into_iter();
     all.map(|(_, index)| format!("{} ({})", index.name, index.columns.join(", ")).to_ascii_lowercase()).collect()
 }
 
-/// What makes a column the same for restored files.
+/// The column attributes that must match for restored files to be valid.
 fn describe(column: &Column) -> (String, coffer_table::ColumnType, bool, bool, Option<Aggregate>) {
     (column.name.to_ascii_lowercase(), column.kind, column.nullable, column.key, column.aggregate)
 }
@@ -95,7 +95,7 @@ fn partition_fits(existing: &Table, wanted: &PartitionMeta, alone: bool) -> Resu
             None => Ok(()),
         };
     };
-    // Of tables that are partitioned alike, both have a range or neither has.
+    // The partition types match, so either both partitions have a range or neither has.
     if here.range.as_ref().zip(wanted.range.as_ref()).is_some_and(|(here, wanted)| !here.has_keys_of(wanted)) {
         return Err(Error::conflict(format!(
             "Partition {name} in table {table} has different partition item with partition in repository"
@@ -112,8 +112,7 @@ fn partition_fits(existing: &Table, wanted: &PartitionMeta, alone: bool) -> Resu
     Ok(())
 }
 
-/// The partition here that the one of the snapshot replaces: that of the same name, or the only one of a table without
-/// partitions.
+/// The existing partition that `wanted` replaces: the one with its name, or the only one of an unpartitioned table.
 pub(crate) fn counterpart<'a>(existing: &'a Table, wanted: &PartitionMeta) -> Option<&'a Partition> {
     if existing.partition_columns.is_empty() {
         return existing.partitions.values().next();

@@ -1,4 +1,5 @@
-//! Finds the local partitions that may already have the files of a restore, and places its tablets beside them. Pure.
+//! Finds donors, the local partitions that may already have the files of a restore, and places the restored tablets on
+//! their backends. Pure.
 //!
 //! A donor is only a hint. Backends decide file by file what they can reuse, so a wrong one costs a download at worst.
 
@@ -18,7 +19,6 @@ use coffer_repo::{Checksum, PartitionMeta};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-/// Most donors of one partition.
 const MAX_DONORS: usize = 4;
 
 /// What a backend last reported about a replica.
@@ -27,14 +27,14 @@ pub type Reported<'a> = &'a dyn Fn(TabletId, BackendId) -> Option<TabletStat>;
 #[derive(Debug, Clone, Copy)]
 struct Donor<'a> {
     partition: &'a Partition,
-    /// It is the partition that was backed up, or was restored from it. Otherwise it only has its name.
+    /// Whether this is the backed-up partition or was restored from it, as opposed to only sharing its name.
     related: bool,
 }
 
 /// The donors of a restore.
 #[derive(Debug, Default)]
 pub struct Donors<'a> {
-    /// By the first tablet of the snapshot's partition, best first.
+    /// Donors, best first, keyed by the first tablet id of the snapshot's partition.
     by_partition: BTreeMap<u64, Vec<Donor<'a>>>,
     /// The partition and bucket of each tablet of the snapshot that has donors.
     buckets: HashMap<u64, (u64, usize)>,
@@ -111,14 +111,14 @@ impl<'a> Donors<'a> {
         self.replicas(source).any(|(_, on, _)| on == backend)
     }
 
-    /// Places a partition on the live backends of its donors, and on others where these are too few.
+    /// Places a partition on its donors' live backends, adding others if there are too few.
     pub(super) fn place(&self, meta: &PartitionMeta, replicas: usize, places: &mut Places) -> Result<Placement> {
         let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let mut placement = places.place(count(meta.tablets.len()), count(replicas))?;
         for (usual, source) in placement.iter_mut().zip(&meta.tablets) {
             let donors = self.replicas(*source).map(|(_, backend, _)| backend).filter(|backend| places.has(*backend));
             let candidates: Vec<BackendId> = donors.chain(usual.drain(..)).collect();
-            // Distinct hosts come before reuse.
+            // Placing replicas on distinct hosts takes priority over reusing files.
             for share_hosts in [false, true] {
                 for backend in &candidates {
                     let clashes =
@@ -155,7 +155,7 @@ impl<'a> Donors<'a> {
     }
 }
 
-/// Whether a partition has files, the same buckets, and tablets that its first one can stand for.
+/// Whether a partition has files, the same bucket count, and consecutive tablet ids (so the first identifies all).
 fn has_shape_of(partition: &Partition, meta: &PartitionMeta) -> bool {
     partition.visible_version > FIRST_VERSION
         && partition.tablets.len() == meta.tablets.len()
@@ -183,7 +183,8 @@ mod tests {
         table
     }
 
-    /// The donors and the two replicas of the first tablet, when `t` of a cluster is restored on these backends.
+    /// The donors and the two replicas of the first tablet, when table `t` of `source_cluster` is restored on the
+    /// `live` backends.
     fn found(source_cluster: &str, live: &[u64]) -> (Vec<u64>, Vec<u64>) {
         let mut state = State { cluster_id: "here".to_owned(), ..State::default() };
         let here = database(vec![local("t", 200, 2), local("copy", 300, 3), local("other", 400, 4)]);

@@ -12,7 +12,6 @@ use coffer_repo::{
 };
 use coffer_stdx::Error;
 
-/// A table as a snapshot holds it.
 pub(crate) fn table_meta(table: &Table) -> TableMeta {
     let partition = |partition: &Partition| PartitionMeta {
         id: partition.id.0,
@@ -40,7 +39,7 @@ pub(crate) fn table_meta(table: &Table) -> TableMeta {
     }
 }
 
-/// What RESTORE plans for all tables of a database under other names, as when they were just read from a repository.
+/// The targets that RESTORE would plan for all tables of a database, under new names.
 pub(crate) fn planned(database: &Database, places: &mut Places) -> Vec<RestoreTarget> {
     let timestamp = [("backup_timestamp".to_owned(), "2022-04-08-15-52-29".to_owned())];
     let options = super::properties::read(&timestamp.into(), 86_400).unwrap();
@@ -63,7 +62,7 @@ pub(crate) fn meta() -> SnapshotMeta {
     }
 }
 
-/// A listed snapshot without a readable info.
+/// A listed snapshot without a readable `__info`.
 pub(super) fn unread(label: &str, ms: u64, status: SnapshotStatus) -> Listed {
     let entry = SnapshotEntry { label: label.to_owned(), timestamp: timestamp_text(ms), status };
     Listed {
@@ -95,7 +94,6 @@ pub(super) fn with(label: &str, ms: u64, change: fn(&mut SnapshotSummary)) -> Li
     Listed { summary: Some(summary), damage: None, ..unread(label, ms, Complete) }
 }
 
-/// The same without a change.
 pub(super) fn good(label: &str, ms: u64) -> Listed {
     with(label, ms, |_| ())
 }

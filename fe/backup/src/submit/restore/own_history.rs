@@ -1,4 +1,4 @@
-//! Decides whose snapshots RESTORE DATABASE considers when several clusters back up a database of that name. Pure.
+//! Decides which cluster's snapshots RESTORE DATABASE considers when several back up a database of that name. Pure.
 
 use super::choose::{self, Choice};
 use coffer_fe_meta::catalog::cluster::Repository;
@@ -10,13 +10,13 @@ use coffer_repo::{Content, Listed, SnapshotSummary, Stray};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// Snapshots that a refusal lists.
+/// Maximum snapshots listed in an error.
 const MAX_LISTED: usize = 10;
 
 /// What a RESTORE DATABASE asks for.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
-    /// Where to look.
+    /// The repository to search.
     pub repository: &'a Repository,
     /// The database's name in its snapshots.
     pub database: &'a str,
@@ -24,7 +24,8 @@ pub struct Wanted<'a> {
     pub until_ms: Option<u64>,
 }
 
-/// The newest snapshot of this cluster or, if it has none, of the only other one. Fails where that would be a guess.
+/// Chooses this cluster's newest snapshot or, if it has none, that of the only other cluster. Fails if the choice is
+/// ambiguous.
 pub fn choose(state: &State, mut all: Vec<Listed>, wanted: Wanted<'_>, now_ms: u64) -> Result<Choice> {
     let is_usable = |one: &&SnapshotSummary| {
         one.content == Content::All && wanted.until_ms.is_none_or(|until| one.backup_time_ms <= until)
@@ -51,7 +52,7 @@ pub fn choose(state: &State, mut all: Vec<Listed>, wanted: Wanted<'_>, now_ms: u
     Ok(choice)
 }
 
-/// Refuses a choice while the repository has something that may be a newer snapshot, and whose date cannot be read.
+/// Rejects a choice if the repository has an entry with an unreadable date that may be a newer snapshot.
 pub fn check_strays(strays: &[Stray], choice: &Choice, wanted: Wanted<'_>) -> Result<()> {
     strays.first().map_or(Ok(()), |stray| {
         Err(Error::conflict(format!(
@@ -62,7 +63,7 @@ pub fn check_strays(strays: &[Stray], choice: &Choice, wanted: Wanted<'_>) -> Re
     })
 }
 
-/// The cluster to restore from; `None` without candidates, which are sorted newest first.
+/// The cluster to restore from; `None` if there are no candidates. `candidates` must be sorted newest first.
 fn cluster(
     state: &State,
     candidates: &[&SnapshotSummary],
@@ -103,7 +104,7 @@ fn cluster(
     Ok(Some(own.cluster_id.clone()))
 }
 
-/// The newest snapshot of a name may not be one of the database that has the name now.
+/// Checks that the chosen snapshot belongs to the current database with this name, not to an earlier one.
 fn check_identity(
     state: &State,
     usable: &[&SnapshotSummary],
@@ -130,8 +131,8 @@ fn check_identity(
     }))
 }
 
-/// A copy of this cluster has its id. Its snapshots stand out only by missing from the backup history. So do those that this
-/// cluster took before its metadata was recovered, which are its own.
+/// Detects snapshots taken by a copy of this cluster, which shares its id: they are missing from the backup history.
+/// This cluster's own snapshots from before a metadata recovery may be missing too.
 fn check_recorded(state: &State, own: &[&SnapshotSummary], wanted: Wanted<'_>) -> Result<Option<String>> {
     let is_unrecorded = |one: &&&SnapshotSummary| {
         let (label, timestamp) = (one.id.label(), one.id.timestamp());

@@ -1,7 +1,7 @@
-//! From what is wanted of a snapshot to what will be there: targets with names, versions, replicas and places. Pure.
+//! Turns the selected tables of a snapshot into restore targets with names, versions and replica placement. Pure.
 //!
-//! Everything that can be refused is refused here, before anything is recorded. Ids are placeholders: the position of a
-//! partition, and of a tablet among all of its table; `apply` gives real ones.
+//! All validation happens here, before anything is recorded. Ids are placeholders (a partition's or tablet's position
+//! within its table); `apply` assigns the real ones.
 
 pub use crate::compat::in_plan::*;
 
@@ -48,7 +48,7 @@ pub fn targets(
     targets_in(selected, database, options, &mut Cluster { backends: places.len(), places, donors: &Donors::default() })
 }
 
-/// All targets of a restore.
+/// Plans all targets of a restore into `cluster`.
 pub fn targets_in(
     selected: Vec<Selected>,
     database: &Database,
@@ -66,12 +66,12 @@ pub fn targets_in(
     selected.into_iter().map(one).collect()
 }
 
-/// The database that restored tables and views must fit into. A mirror leaves nothing of it.
+/// The existing objects that restored tables and views must be compatible with. Empty for a mirror restore.
 pub fn staying(database: &Database, options: &Options) -> Database {
     if options.mirror { Database::new(database.id, &database.name) } else { database.clone() }
 }
 
-/// `groups` has the places of the colocation groups that came before.
+/// Plans one table. `groups` holds the placements of the colocation groups planned so far.
 fn target(
     wanted: Selected,
     database: &Database,
@@ -88,10 +88,10 @@ fn target(
         let whole = options.overwrite == Overwrite::Table;
         fits(existing, &wanted.table, whole || options.clean_partitions)?;
     }
-    // A table that is replaced as a whole says nothing about the new one.
+    // A table that is replaced as a whole does not constrain the new one.
     let existing = found.filter(|_| options.overwrite == Overwrite::Partitions);
-    // Tables of a group lie together also when they leave it, so that ALTER TABLE can bring them back. But only the group itself
-    // is worth waiting for a backend that is away.
+    // Keep a group's tables colocated even if they leave the group, so that ALTER TABLE can rejoin them. Use a
+    // placement with a down backend only if the table stays in the group.
     let group = wanted.table.properties.get(COLOCATE_WITH);
     let is_usable =
         |there: &Placement| options.reserve_colocate || there.iter().flatten().all(|id| cluster.places.has(*id));
@@ -121,7 +121,7 @@ fn target(
             Tablet { id: index, replicas }
         });
         let tablets = tablets.collect();
-        // The partition of a table without partitions has the table's name.
+        // The partition of an unpartitioned table has the table's name.
         let name = match here {
             Some(here) => here.name.clone(),
             None if wanted.table.partition_columns.is_empty() => wanted.name.clone(),
@@ -156,7 +156,7 @@ fn target(
     Ok(RestoreTarget { table, into: existing.map(|table| table.id), sources, replaces: None })
 }
 
-/// Whether a table that keeps its group has the shape of the others there.
+/// Checks that a table which stays in its colocation group has the same shape as the other members.
 fn joins_its_group(table: &Table, replaces: Option<TableId>, database: &Database) -> Result<()> {
     let Some((group, shape)) = colocate::group_of(table).zip(colocate::Shape::of(table)) else { return Ok(()) };
     let mut others = database.clone();
@@ -173,8 +173,7 @@ fn other_kind(name: &str) -> Error {
     ))
 }
 
-/// Views as they will be in this database, which was called `from` where they were backed up. What a view says of its own
-/// database is said of this one.
+/// Plans the restored views. References to the source database `from` are rewritten to the target database.
 pub fn views(
     selected: Vec<SelectedView>,
     (from, database): (&str, &Database),
@@ -210,8 +209,8 @@ pub fn views(
     Ok(made)
 }
 
-/// Replicas of one partition: as asked for; else those of the partition it replaces, or of the table it joins; else
-/// those of the backup.
+/// A partition's replica count: the requested one; else that of the partition it replaces or the table it joins; else
+/// that of the backup.
 fn replicas(
     meta: &PartitionMeta,
     existing: Option<&Table>,
@@ -243,8 +242,8 @@ fn replicas(
     if wanted > alive { Err(too_few(wanted, alive as usize)) } else { Ok(wanted) }
 }
 
-/// As in the backup, but out of its colocate group, and with dynamic partitions asleep unless asked otherwise: they would
-/// drop what was just restored. Partitions to come get their replicas by the same rule as those that are restored.
+/// The restored table's properties. By default it leaves its colocation group, and dynamic partitioning is disabled
+/// because it would drop restored data. Future partitions get their replica count by the same rule as restored ones.
 fn properties(
     mut properties: BTreeMap<String, String>,
     options: &Options,
@@ -258,7 +257,7 @@ fn properties(
     }
     for (key, value) in &mut properties {
         let name = key.strip_prefix(DYNAMIC_PREFIX).unwrap_or(key);
-        // "3", or "tag.location.default: 3".
+        // The value is "3" or "tag.location.default: 3".
         let tag = value.trim_end().trim_end_matches(|c: char| c.is_ascii_digit());
         if let (REPLICATION_NUM | REPLICATION_ALLOCATION, Ok(before)) =
             (name, value[tag.len()..].trim().parse::<usize>())
@@ -390,12 +389,12 @@ mod tests {
         let reserved = Options { reserve_dynamic: true, reserve_colocate: true, ..PLAIN };
         let kept = plan("b", &old, Vec::new(), &reserved).unwrap().table.properties;
         assert_eq!((kept[DYNAMIC_ENABLE].as_str(), kept[COLOCATE_WITH].as_str()), ("true", "g"));
-        // In a group it lies as the group does.
+        // A table that joins a group gets the group's placement.
         let mut member = table("m", &["p1"]);
         member.properties.insert(COLOCATE_WITH.to_owned(), "g".to_owned());
         let joined = plan("b", &old, vec![member.clone()], &reserved).unwrap();
         assert!(joined.table.tablets().all(|(_, tablet)| tablet.replicas == [BackendId(1)]));
-        // It must be able to.
+        // A table with another bucket count cannot join.
         member.partitioning.buckets = 7;
         let error = plan("b", &old, vec![member], &reserved).unwrap_err();
         assert_eq!(error, "Colocate tables must have same bucket num: 2 should be 7");

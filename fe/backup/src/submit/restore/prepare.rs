@@ -27,7 +27,7 @@ use coffer_stdx::time::now_ms;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Most restores have ended after a day. What a table with dynamic partitions would drop by then is kept.
+/// Assumed duration of a restore. Dynamic partitions that would expire within this time are kept.
 const USUALLY_ENDS_WITHIN_MS: u64 = 86_400_000;
 
 /// A restore that is ready to be proposed or explained.
@@ -35,7 +35,7 @@ pub struct Prepared {
     /// The job.
     pub new: NewRestore,
     pub(super) open: coffer_repo::Repository,
-    /// Creates the database first. `new.db` is then valid only in `catalog`.
+    /// Command that creates the target database first, if it is missing. `new.db` is then valid only in `catalog`.
     pub new_database: Option<Command>,
     /// The copy of the catalog that the plan is based on, including the new database.
     pub catalog: State,
@@ -144,7 +144,7 @@ fn check_source(info: &SnapshotInfo, label: &str, source: Option<&str>) -> Resul
     Ok(())
 }
 
-/// The RestoreObjs column.
+/// Builds the RestoreObjs column of SHOW RESTORE.
 fn describe(info: &SnapshotInfo, tables: &[Selected], views: &[SelectedView]) -> Result<String> {
     let tables: Vec<(String, Vec<String>)> = tables
         .iter()
@@ -155,7 +155,7 @@ fn describe(info: &SnapshotInfo, tables: &[Selected], views: &[SelectedView]) ->
     details::json(info, &tables, &views)
 }
 
-/// The database to restore into, and the command that creates it if it is missing. That command is applied to `catalog`.
+/// The database to restore into and, if it is missing, the command that creates it (already applied to `catalog`).
 fn target_database(
     catalog: &mut State,
     target: Target,
@@ -187,7 +187,7 @@ fn with_replicas(mut properties: BTreeMap<String, String>, targets: &[RestoreTar
     properties
 }
 
-/// An existing database keeps its own properties.
+/// A warning if the existing database's properties, which it keeps, differ from the snapshot's.
 fn about_properties(database: &Database, saved: &BTreeMap<String, String>) -> Option<String> {
     let differing = saved.iter().filter(|(key, value)| database.properties.get(*key) != Some(value));
     let keys: Vec<&str> = differing.map(|(key, _)| key.as_str()).collect();
@@ -200,22 +200,21 @@ fn about_properties(database: &Database, saved: &BTreeMap<String, String>) -> Op
     })
 }
 
-/// What will be there, and what happens beyond that.
+/// The tables and views to restore, and the further changes made at commit.
 struct Planned {
     targets: Vec<RestoreTarget>,
     views: Vec<RestoreView>,
     after: RestoreOptions,
 }
 
-/// What is restored of a snapshot.
 struct Wanted<'a> {
-    /// The name of its database.
+    /// Name of the snapshot's database.
     from: &'a str,
     tables: &'a [Selected],
     views: &'a [SelectedView],
 }
 
-/// Adds the views, and what the switch does beyond the targets.
+/// Completes the plan with the views and the further changes made at commit.
 fn planned(
     state: &State,
     database: &Database,
@@ -252,7 +251,7 @@ fn planned(
     Ok(Planned { targets, views, after })
 }
 
-/// What restored views will not find, or not as it was.
+/// Warnings for restored views whose dependencies will be missing or different.
 fn about_views(
     state: &State,
     database: &Database,
@@ -271,7 +270,6 @@ fn about_views(
     warnings::about_views(views, brought.collect(), &database.name, &stays)
 }
 
-/// What describes a snapshot, and the repository it is in.
 struct Described {
     open: coffer_repo::Repository,
     info: SnapshotInfo,

@@ -1,4 +1,4 @@
-//! PROPERTIES of RESTORE: known keys, values and texts. Pure.
+//! Parses and validates the PROPERTIES of RESTORE. Pure.
 
 use crate::submit::backup::properties::{lower_keys, none_left, timeout};
 use coffer_fe_meta::catalog::database::STANDBY_OWNER;
@@ -7,64 +7,64 @@ use coffer_fe_meta::limits::MAX_REPLICAS;
 use coffer_fe_sql::ast::Properties;
 
 const DEFAULT_TAG: &str = "tag.location.default";
-/// A switch of replication between clusters of the classic system; false is fine.
+/// Doris's flag for cross-cluster replication. Only `false` is accepted.
 const IS_BEING_SYNCED: &str = "is_being_synced";
-/// Known settings of which disks take restored tablets, and their values. Disks are not told apart here.
+/// Storage medium properties and their valid values. They have no effect, since Coffer treats all disks alike.
 const MEDIA: [(&str, &[&str]); 2] =
     [("medium_allocation_mode", &["strict", "adaptive"]), ("storage_medium", &["hdd", "ssd", "same_with_upstream"])];
-/// A known setting without a meaning here.
+/// A recognized property that is rejected as unsupported.
 const NEVER: &str = "storage_vault_name";
 
 /// How many replicas restored partitions get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replicas {
-    /// As in the backup, as far as there are backends.
+    /// The backup's count, capped at the number of backends.
     AsBackedUp,
-    /// As in the backup, or not at all (`reserve_replica`).
+    /// Exactly the backup's count, or the restore fails (`reserve_replica`).
     Reserved,
-    /// So many (`replication_num`, `replication_allocation`).
+    /// An explicit count (`replication_num`, `replication_allocation`).
     Number(u32),
 }
 
-/// What becomes of an existing table.
+/// How a restore treats an existing table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Overwrite {
-    /// It takes the restored partitions and keeps its others.
+    /// The table receives the restored partitions and keeps its others.
     Partitions,
-    /// A table with the same columns and partitions takes its place (`atomic_restore`).
+    /// The table is replaced if its columns and partitions match (`atomic_restore`).
     Table,
-    /// Any table takes its place (`atomic_restore` with `force_replace`).
+    /// The table is replaced even if it differs (`atomic_restore` with `force_replace`).
     Anything,
 }
 
-/// Checked properties.
+/// The validated properties of a RESTORE.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
-    /// Which backup of the label; empty if `backup_timestamp` was not given.
+    /// Selects one backup of the label; empty if `backup_timestamp` was not given.
     pub timestamp: String,
-    /// Replicas.
+    /// The replica count of restored partitions.
     pub replicas: Replicas,
     /// Keep `dynamic_partition.enable` as it was.
     pub reserve_dynamic: bool,
     /// Keep `colocate_with` of new tables.
     pub reserve_colocate: bool,
-    /// Let loads into overwritten tables go on until COMMIT.
+    /// Allow loads into overwritten tables until COMMIT.
     pub allow_load: bool,
     /// Drop the tables of the database that are not restored.
     pub clean_tables: bool,
     /// Drop the partitions of restored tables that are not restored.
     pub clean_partitions: bool,
-    /// What becomes of an existing table.
+    /// How an existing table is treated.
     pub overwrite: Overwrite,
-    /// Make the database exactly what is restored.
+    /// Make the database contain exactly the restored objects.
     pub mirror: bool,
-    /// Erase what is replaced or dropped instead of recycling it.
+    /// Erase replaced and dropped objects instead of moving them to the recycle bin.
     pub purge_replaced: bool,
     /// Reuse no local files.
     pub force_download: bool,
-    /// Seconds.
+    /// The job timeout in seconds.
     pub timeout_s: u64,
-    /// Keys that change nothing here.
+    /// Given properties that have no effect in Coffer.
     pub without_effect: Vec<&'static str>,
 }
 
@@ -72,7 +72,7 @@ pub struct Options {
 pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> {
     let mut left = lower_keys(properties);
     let timestamp = left.remove("backup_timestamp");
-    // Often an unset variable in a script, which must not select a snapshot.
+    // An empty value often comes from an unset script variable, and must not select a snapshot.
     if timestamp.as_deref() == Some("") {
         return Err(Error::invalid("backup_timestamp is empty: take it from SHOW SNAPSHOT, or omit the property"));
     }
@@ -89,7 +89,7 @@ pub fn read(properties: &Properties, default_timeout_s: u64) -> Result<Options> 
     {
         return Err(Error::invalid(format!("Invalid meta version format: {value}")));
     }
-    // The state machine checks it, in the properties of the job.
+    // The state machine validates this key from the job's properties.
     left.remove(STANDBY_OWNER);
     let mut flag = |key: &str| switch(key, left.remove(key));
     let (allow_load, reserve_colocate) = (flag("allow_load")?, flag("reserve_colocate")?);

@@ -12,7 +12,7 @@ use coffer_proto::ids::{DbId, JobId};
 use coffer_repo::{Repository, SnapshotId, SnapshotStatus};
 use coffer_stdx::time::now_ms;
 
-/// What the client is told about a recorded restore.
+/// The reply to the client for a recorded restore.
 #[derive(Debug, Default)]
 pub struct Accepted {
     /// The snapshot that was chosen and the database that was created; empty if neither applies.
@@ -21,7 +21,7 @@ pub struct Accepted {
     pub warnings: Vec<String>,
 }
 
-/// Records the job. The answer names the snapshot unless the statement gave its timestamp.
+/// Records the job. The reply names the snapshot unless the statement gave its timestamp.
 pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Accepted> {
     let snapshot = request.snapshot.clone();
     let mut done = Accepted::default();
@@ -33,7 +33,8 @@ pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Ac
         prepared.check()?;
         let name = &prepared.catalog.databases[&prepared.new.db].name;
         done.info = format!("Restoring snapshot {snapshot} UTC into new database '{name}'");
-        // Without `ahead`, a retry after a fail-over would take the new database for the completed statement.
+        // Mark this as a preliminary change (`ahead`). Otherwise a retry after a failover would see the new database
+        // and treat the whole statement as done.
         let Outcome::Created(db) = ahead(context.meta.propose(create)).await? else {
             return Err(Error::bug("creating a database returned no id"));
         };
@@ -48,8 +49,8 @@ pub async fn submit(context: &Context, request: RestoreRequest<'_>) -> Result<Ac
     Ok(done)
 }
 
-/// DROP SNAPSHOT may have looked for jobs just before this one was recorded; from then on it sees it. Cancels the job when the
-/// snapshot is gone; what cannot be told now is left to the job.
+/// Cancels the job if the snapshot is gone: DROP SNAPSHOT may have checked for jobs just before this one was recorded.
+/// If the repository cannot be read now, the job detects the problem later.
 async fn still_there(context: &Context, open: &Repository, snapshot: &SnapshotId, job: JobId) -> Result<()> {
     let (label, timestamp) = (snapshot.label(), snapshot.timestamp());
     let Ok(found) = within("the repository", open.snapshots_of(label)).await else { return Ok(()) };
@@ -60,7 +61,7 @@ async fn still_there(context: &Context, open: &Repository, snapshot: &SnapshotId
     let error = JobError { kind: gone.kind().name().to_owned(), message: gone.message().to_owned() };
     match context.meta.propose(Command::CancelJob { job, error, now_ms: now_ms() }).await {
         Ok(_) => Err(gone),
-        // It ended meanwhile, or has all that it needs.
+        // The job has already ended, or has downloaded everything.
         Err(_) => Ok(()),
     }
 }

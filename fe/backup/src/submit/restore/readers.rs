@@ -1,7 +1,8 @@
 //! Chooses the replica of each restored tablet that reads the repository. Pure.
 //!
-//! The tablets of a manifest part are neighbours in their packs, so they go to as few backends as a fair share allows. Those
-//! read long ranges without gaps. A replica with a donor is preferred, since it may have nothing to read.
+//! The tablets of a manifest part are adjacent in their packs, so they go to as few backends as a fair share of the
+//! load allows. Those backends then read long contiguous ranges. A replica with a donor is preferred, since it may have
+//! nothing to read.
 
 use super::donors::Donors;
 use super::sizes::Listing;
@@ -47,7 +48,8 @@ mod tests {
     use coffer_fe_meta::fixtures::{database, table};
     use coffer_fe_schema::placement::Places;
 
-    /// The reading backend of each of twelve tablets with three replicas, whose manifest part is their number modulo `parts`.
+    /// The backend that reads each of twelve tablets with three replicas. Tablet N is in manifest part N modulo
+    /// `parts`.
     fn readers(parts: usize) -> Vec<u64> {
         let mut saved = table("b", &["p1", "p2", "p3", "p4", "p5", "p6"]);
         saved.partitions.values_mut().for_each(|partition| partition.replication_num = 3);

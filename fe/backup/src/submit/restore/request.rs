@@ -17,10 +17,10 @@ use coffer_repo::SnapshotId;
 /// A RESTORE whose names are resolved.
 pub struct RestoreRequest<'a> {
     pub(super) repository: Repository,
-    /// The handle, if choosing the snapshot has opened the repository.
+    /// The open repository, if choosing the snapshot already opened it.
     pub(super) open: Option<coffer_repo::Repository>,
     pub(super) snapshot: SnapshotId,
-    /// The database that the snapshot must be of.
+    /// The required source database of the snapshot, if any.
     pub(super) source: Option<&'a str>,
     pub(super) target: Target,
     pub(super) objects: &'a Objects,
@@ -29,10 +29,9 @@ pub struct RestoreRequest<'a> {
     pub(super) warnings: Vec<String>,
 }
 
-/// The database to restore into.
 pub(super) enum Target {
     Existing(DbId),
-    /// To be created under this name.
+    /// A database to create under this name.
     Missing(String),
 }
 
@@ -104,7 +103,7 @@ fn repository_and_options(context: &Context, name: &str, given: &Properties) -> 
     Ok((context.meta.view(|state| state.repository(name).cloned())?, options))
 }
 
-/// The database of this name, which is created if it is missing.
+/// Resolves the target database by name. A missing one is created later.
 fn target(state: &State, name: &str, label: &str) -> Result<Target> {
     if let Some(database) = state.find_database(name) {
         return idle(state, database.id, label);
@@ -114,7 +113,7 @@ fn target(state: &State, name: &str, label: &str) -> Result<Target> {
     Ok(Target::Missing(name.to_owned()))
 }
 
-/// The database as a target, unless a job runs in it.
+/// The database as a target. Fails if a job is running in it.
 fn idle(state: &State, db: DbId, label: &str) -> Result<Target> {
     match state.running_job(db) {
         Some(job) => Err(job_in_the_way(&job, label)),

@@ -1,4 +1,4 @@
-//! Which tables and partitions of a snapshot a RESTORE takes, and under which names. Pure.
+//! Selects the tables and partitions that a RESTORE reads from a snapshot, and their new names. Pure.
 
 use coffer_fe_meta::error::{Error, Result};
 use coffer_fe_sql::ast::{Objects, TableRef};
@@ -7,9 +7,9 @@ use coffer_repo::{SnapshotMeta, TableMeta, ViewMeta};
 /// A table of the snapshot with the partitions to restore, and the name it gets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Selected {
-    /// As in the snapshot, with only the partitions to restore.
+    /// The snapshot's table, reduced to the partitions to restore.
     pub table: TableMeta,
-    /// Its name here.
+    /// The name to restore it under.
     pub name: String,
     /// The snapshot has no rows.
     pub without_rows: bool,
@@ -18,17 +18,17 @@ pub struct Selected {
 /// A view of the snapshot and the name it gets.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SelectedView {
-    /// As in the snapshot.
+    /// The snapshot's view.
     pub view: ViewMeta,
-    /// Its name here.
+    /// The name to restore it under.
     pub name: String,
 }
 
-/// What `objects` names in a snapshot.
+/// Resolves `objects` to tables and views of a snapshot.
 pub fn select(meta: SnapshotMeta, objects: &Objects, label: &str) -> Result<(Vec<Selected>, Vec<SelectedView>)> {
     let same = |view: ViewMeta| SelectedView { name: view.name.clone(), view };
     let (tables, views): (Vec<Selected>, Vec<SelectedView>) = match objects {
-        // Also of an empty snapshot: with `clean_tables` the database becomes what that holds.
+        // An empty snapshot is allowed: with `clean_tables`, restoring it empties the database.
         Objects::All => {
             return Ok((meta.tables.into_iter().map(whole).collect(), meta.views.into_iter().map(same).collect()));
         }
@@ -74,7 +74,7 @@ fn on_view(view: &ViewMeta, named: &TableRef) -> Result<SelectedView> {
     Ok(SelectedView { name: named.alias.clone().unwrap_or_else(|| view.name.clone()), view: view.clone() })
 }
 
-/// What is to be said about names of EXCLUDE that name nothing.
+/// Warnings for EXCLUDE names that match nothing.
 pub fn nothing_excluded(meta: &SnapshotMeta, objects: &Objects, label: &str) -> Vec<String> {
     let Objects::Exclude(named) = objects else { return Vec::new() };
     let mut warnings = Vec::new();
@@ -115,7 +115,7 @@ fn on(meta: &SnapshotMeta, named: &TableRef, label: &str) -> Result<Selected> {
     Ok(Selected { name, ..whole(table) })
 }
 
-/// What EXCLUDE leaves of a table; names that do not exist exclude nothing.
+/// The part of a table that remains after EXCLUDE. Unknown names are ignored.
 fn without(mut table: TableMeta, excluded: &[TableRef]) -> Option<Selected> {
     if let Some(named) = excluded.iter().find(|named| named.table == table.name) {
         if named.partitions.is_empty() {

@@ -1,8 +1,8 @@
-//! How many bytes a restore takes, and whether the backends have room for them.
+//! Computes a restore's size and checks that the backends have room for it.
 //!
-//! The manifests of a snapshot say how large every tablet is. They are read when the statement is given, unless they are
-//! very large or cannot be read now. Then only the sums of the snapshot are known: enough to show how far a restore may be, but
-//! tables differ by orders of magnitude, so nothing is refused on them.
+//! Tablet sizes come from the snapshot's manifests, which are read at submit unless they are very large or unavailable.
+//! In that case only the snapshot's totals are known. Those suffice to estimate progress, but table sizes vary too much
+//! to reject a restore on them.
 
 use super::select::Selected;
 use coffer_fe_cluster::backends::Backends;
@@ -16,12 +16,12 @@ use futures::future::join_all;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
-/// Manifests of more bytes in all, those of about half a million files, are not read for this.
+/// Sizes are not read if the manifests exceed this total, which is about half a million files.
 const MAX_MANIFEST_BYTES: u64 = 64 << 20;
-/// Parts read at a time.
+/// Maximum concurrent reads of manifest parts.
 const READS: usize = 4;
 
-/// Of a tablet, or of many.
+/// The size of one or more tablets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Size {
     /// Bytes of all data files.
@@ -36,7 +36,7 @@ impl Size {
     }
 }
 
-/// By tablet of the snapshot.
+/// Sizes by the snapshot's tablet id.
 pub type Sizes = HashMap<u64, Size>;
 
 /// For each manifest part, its wanted tablets in their order.
@@ -47,7 +47,7 @@ pub fn by_tablet(listing: &Listing) -> Sizes {
     listing.iter().flatten().copied().collect()
 }
 
-/// [`list`], by tablet.
+/// Like [`list`], but keyed by tablet.
 pub async fn read(
     open: &Repository,
     info: &SnapshotInfo,
@@ -57,8 +57,8 @@ pub async fn read(
     Ok(list(open, info, wanted, timeout).await?.as_ref().map(by_tablet))
 }
 
-/// The sizes of all tablets with rows that are wanted of a snapshot; `None` when they cannot be known now. Fails with the name
-/// of a manifest part that is damaged or gone, unless the others have all that is wanted.
+/// The sizes of the selected non-empty tablets; `None` if they cannot be read now. A damaged or missing manifest part
+/// is an error that names it, unless the other parts list all selected tablets.
 pub async fn list(
     open: &Repository,
     info: &SnapshotInfo,
@@ -111,7 +111,7 @@ async fn read_part(open: &Repository, snapshot: &SnapshotId, name: &str) -> Resu
     Ok(found)
 }
 
-/// What each backend gets.
+/// The size of the replicas that each backend receives.
 pub fn shares(targets: &[RestoreTarget], sizes: &Sizes) -> BTreeMap<BackendId, Size> {
     let mut shares: BTreeMap<BackendId, Size> = BTreeMap::new();
     for target in targets {
@@ -132,12 +132,12 @@ pub fn once(targets: &[RestoreTarget], sizes: &Sizes) -> u64 {
     sources.filter_map(|(_, source)| sizes.get(&source.0)).map(|size| size.bytes).fold(0, u64::saturating_add)
 }
 
-/// All shares together.
+/// The total of all backends' shares.
 pub fn sum(shares: &BTreeMap<BackendId, Size>) -> Size {
     shares.values().copied().fold(Size::default(), Size::plus)
 }
 
-/// About what is downloaded in all, where no more than the sums of the snapshot are known: each tablet counts alike.
+/// Estimates the total download from the snapshot's totals, assuming tablets of equal size.
 pub fn estimate(targets: &[RestoreTarget], totals: &Totals) -> Size {
     let replicas = u128::from(replicas_with_files(targets));
     let share = |total: u64| {
@@ -147,7 +147,7 @@ pub fn estimate(targets: &[RestoreTarget], totals: &Totals) -> Size {
     Size { bytes: share(totals.bytes), files: share(totals.files) }
 }
 
-/// Refuse what does not fit on a backend, by what it said last. One that said nothing yet is not judged.
+/// Fails if a backend's share exceeds its last reported free space. Backends that have not reported are skipped.
 pub fn check_room(backends: &Backends, shares: &BTreeMap<BackendId, Size>) -> Result<()> {
     for (backend, needed) in shares {
         let status = backends.status(*backend).filter(|status| !status.disks.is_empty());
@@ -164,13 +164,13 @@ pub fn check_room(backends: &Backends, shares: &BTreeMap<BackendId, Size>) -> Re
     Ok(())
 }
 
-/// What new rows may take on disks; an older backend does not say how much it keeps free.
+/// The disk space available for new data. An older backend does not report its reserve.
 fn room(disks: &[Disk]) -> u64 {
     let usable = disks.iter().filter(|disk| disk.usable);
     usable.map(|disk| disk.room_bytes.unwrap_or(disk.available_bytes)).sum()
 }
 
-/// Replicas that have files, over all targets: what is downloaded that many times.
+/// The number of replicas with files across all targets.
 pub fn replicas_with_files(targets: &[RestoreTarget]) -> u64 {
     let tablets = targets.iter().flat_map(|target| target.table.tablets());
     let with_files = tablets.filter(|(partition, _)| partition.visible_version > FIRST_VERSION);
@@ -186,7 +186,7 @@ mod tests {
     use coffer_repo::{Content, ManifestRef, ManifestWriter, MetaRef, RowsetRecord, TabletRecord};
     use std::sync::Arc;
 
-    /// A snapshot with a part for each of these, tablets by id and bytes.
+    /// A snapshot with one manifest part per slice of (tablet id, bytes).
     async fn snapshot(parts: &[&[(u64, u64)]]) -> (Repository, SnapshotInfo) {
         let store = Arc::new(coffer_store::memory::MemoryStore::new());
         let (repository, _) = Repository::create(store, "r", 1).await.unwrap();
@@ -238,7 +238,7 @@ mod tests {
             sizes,
             Sizes::from([(ids[0], Size { bytes: 10, files: 2 }), (ids[1], Size { bytes: 14, files: 2 })])
         );
-        // A part that is gone keeps only its own tablets from being restored.
+        // A missing part blocks the restore of only its own tablets.
         info.manifests[1].name = info.manifests[0].name.replace(".0.", ".1.");
         assert!(
             read(&open, &info, &wanted, Duration::from_secs(60))
@@ -250,7 +250,7 @@ mod tests {
         let mut first = wanted.clone();
         first[0].table.partitions[0].tablets.truncate(1);
         assert_eq!(read(&open, &info, &first, Duration::from_secs(60)).await.unwrap().unwrap().len(), 1);
-        // Without rows there is nothing to look for, and what would take long is not known.
+        // Oversized manifests give unknown sizes, and a restore without rows needs no manifests.
         info.manifests.iter_mut().for_each(|part| part.bytes = MAX_MANIFEST_BYTES);
         assert_eq!(read(&open, &info, &wanted, Duration::from_secs(60)).await, Ok(None));
         let empty = [Selected { without_rows: true, ..wanted[0].clone() }];

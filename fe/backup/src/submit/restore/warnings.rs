@@ -1,4 +1,4 @@
-//! What a RESTORE changes beyond what it restores, in words: returned as warnings and kept in the job. Pure.
+//! Warnings about the side effects of a RESTORE, returned to the client and kept in the job. Pure.
 
 use super::plan::{DYNAMIC_ENABLE, DYNAMIC_PREFIX};
 use super::properties::{Options, Overwrite, Replicas};
@@ -15,8 +15,7 @@ use std::collections::BTreeMap;
 
 const DYNAMIC_START: &str = "dynamic_partition.start";
 
-/// The tables that `clean_tables` drops: those that are there now and not restored, whatever they were called when they
-/// were backed up.
+/// The tables that `clean_tables` drops: existing ones whose name is not the name of a restore target.
 pub fn dropped_tables(database: &Database, targets: &[RestoreTarget]) -> Vec<TableId> {
     let restored = |table: &&Table| targets.iter().any(|target| target.table.name == table.name);
     database.tables.values().filter(|table| !restored(table)).map(|table| table.id).collect()
@@ -28,7 +27,7 @@ pub fn dropped_views(database: &Database, restored: &[RestoreView]) -> Vec<Table
     database.views.values().filter(|view| !stays(&view.name)).map(|view| view.id).collect()
 }
 
-/// About tables as they are in the snapshot; `targets` are made of `selected`, in its order.
+/// Warnings about the restored tables. `targets` corresponds to `selected`, in the same order.
 pub fn about(selected: &[Selected], targets: &[RestoreTarget], database: &Database, options: &Options) -> Vec<String> {
     let mut notes = Vec::new();
     if !options.without_effect.is_empty() {
@@ -125,8 +124,8 @@ fn about_existing(existing: &Table, target: &RestoreTarget, options: &Options, n
     }
 }
 
-/// Dynamic partitions drop what is too old, also what was just restored. So the table reserves its periods: those of a table
-/// that is there are returned, for the switch.
+/// Protects restored partitions that dynamic partitioning would drop as too old, by reserving their time periods. New
+/// tables are updated in place; the periods for existing tables are returned, to be applied at the catalog switch.
 pub fn reserve_periods(
     targets: &mut [RestoreTarget],
     database: &Database,
@@ -155,14 +154,13 @@ pub fn reserve_periods(
     reserves
 }
 
-/// The first few of many names.
 fn listed(names: &[String]) -> String {
     const MOST: usize = 10;
     let first = names.iter().take(MOST).map(String::as_str).collect::<Vec<_>>().join(", ");
     if names.len() > MOST { format!("{first} and {} more", names.len() - MOST) } else { first }
 }
 
-/// The columns of a table that is there stay as they are; restored rows have their own values.
+/// Warns about differing column defaults: an existing table keeps its own, and restored rows keep their values.
 fn about_defaults(existing: &Table, wanted: &TableMeta, notes: &mut Vec<String>) {
     let shown = |default: &Option<String>| default.as_ref().map_or("none".to_owned(), |text| format!("'{text}'"));
     for (here, there) in existing.schema.columns.iter().zip(&wanted.schema.columns) {
@@ -178,8 +176,9 @@ fn about_defaults(existing: &Table, wanted: &TableMeta, notes: &mut Vec<String>)
     }
 }
 
-/// What a restored view names that will not be there, or is not what came with it. `brought` are the names of tables and
-/// views in the snapshot and those they get; `stays` says whether a database has something that stays.
+/// Warnings for restored views that reference a missing object, or an existing one instead of its restored copy.
+/// `brought` pairs each restored object's name in the snapshot with its new name. `stays(database, name)` returns
+/// whether an existing object remains.
 pub fn about_views(
     views: &[RestoreView],
     brought: Vec<(&str, &str)>,
@@ -222,7 +221,7 @@ pub fn about_views(
     notes
 }
 
-/// Dynamic partitions are on unless they are switched off.
+/// Dynamic partitioning is enabled if it has any property, unless it is explicitly disabled.
 fn is_dynamic(properties: &BTreeMap<String, String>) -> bool {
     properties.keys().any(|key| key.starts_with(DYNAMIC_PREFIX))
         && properties.get(DYNAMIC_ENABLE).is_none_or(|value| value.eq_ignore_ascii_case("true"))

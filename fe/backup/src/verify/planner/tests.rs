@@ -13,11 +13,11 @@ use coffer_stdx::Error;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// Each pack is a batch of its own, at the position of its number. Every seventh is damaged.
+/// Each pack is its own batch, and its position equals its number. Every seventh pack is damaged.
 const PACKS: u64 = 60;
 const PACKS_PER_INVENTORY: u64 = 25;
 const PACK_BYTES: u64 = 1 << 30;
-/// It never reaches the repository.
+/// A backend that can never reach the repository.
 const CUT_OFF: BackendId = BackendId(3);
 
 fn submitted() -> (State, JobId) {

@@ -14,11 +14,11 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Tablets in one request. With a schema for each, they still fit a message.
+/// Maximum tablets per request, so that it fits in a message even with a schema for each.
 const BATCH_TABLETS: usize = 256;
-/// How long a backend may take to start its inventory, as for its answer to Hello.
+/// How long a backend may take to start sending its inventory; the same as for answering Hello.
 const INVENTORY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it may take for a request that reads or moves tablets.
+/// Timeout for a request that reads or moves tablets.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) struct Client {
@@ -35,7 +35,7 @@ impl Client {
         Ok(Client { grpc, peer: format!("backend {address}"), leader })
     }
 
-    /// `None` if the backend runs a release without the service.
+    /// Fetches the backend's inventory; `None` if it runs a release without the Recovery service.
     pub(super) async fn inventory(&mut self, with_set_aside: bool) -> Result<Option<Inventory>> {
         // After a recovery the backend first ends its tasks and reads its set-aside tablets.
         let timeout = if self.leader.epoch == 0 { INVENTORY_TIMEOUT } else { REQUEST_TIMEOUT };
@@ -54,7 +54,7 @@ impl Client {
         Ok(Some(inventory))
     }
 
-    /// Every copy, with the versions that it provides.
+    /// Lists all tablet copies on the backend, with the versions that each provides.
     pub(super) async fn survey(&mut self, state: &State) -> Result<Inventory> {
         let mut inventory = self.inventory(true).await?.ok_or_else(too_old)?;
         self.probe(state, &mut inventory).await?;

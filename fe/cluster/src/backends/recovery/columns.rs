@@ -1,10 +1,10 @@
-//! Whether a table can take the columns that its replicas got after the metadata was saved. Pure.
+//! Checks whether a table can adopt column changes that its replicas received after the metadata was saved. Pure.
 
 use coffer_table::stored_type::Fit;
 use coffer_table::{Column, Schema};
 
-/// Whether ALTER TABLE statements could lead from `earlier` to `later`, so that all files of the one are readable as the other.
-/// The two may come from different imports, and then neither extends the other.
+/// Whether ALTER TABLE statements could lead from `earlier` to `later`, so that files of `earlier` are readable with
+/// `later`. Schemas from different imports may diverge, in which case neither extends the other.
 pub(super) fn extends(later: &Schema, earlier: &Schema) -> bool {
     let stored = |schema: &Schema, column: &Column| schema.stored_name(&column.name).to_ascii_lowercase();
     let continues = |new: &Column, old: &Column| {

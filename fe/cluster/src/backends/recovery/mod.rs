@@ -1,7 +1,8 @@
-//! Admission of a backend. Before its control stream opens, the leader compares its replicas with the metadata, and after a
-//! metadata recovery reconciles them. Until then the backend counts as down, so it takes no load and no job.
+//! Admission of a backend. Before its control stream opens, the leader compares its replicas with the metadata and,
+//! after a metadata recovery, reconciles them. Until then the backend counts as down and gets no loads or jobs.
 //!
-//! Only the settlement is replicated. Every other step is planned from a fresh inventory, so a crash of either side repeats it.
+//! Only the settlement (the decision on partition versions) is replicated. Every other step is planned from a fresh
+//! inventory, so it is simply repeated after a crash of either side.
 
 mod client;
 mod columns;
@@ -24,7 +25,7 @@ use tokio::sync::{Mutex, watch};
 /// How long a settlement waits for a backend that has not answered. Those that have begun their survey are awaited.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the links of one leader share.
+/// Admission state shared by all backend links of one leader.
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     /// Backends that are being surveyed, each with its result once that is complete.
@@ -46,7 +47,7 @@ impl Admission {
     pub(super) async fn admit(&self, meta: &Meta, backend: BackendId, address: &str, term: u64) -> Result<()> {
         let mut client = meta.view(|state| Client::new(address, state, term))?;
         let inventory = client.inventory(false).await?;
-        // Read after the inventory, so that it has every version that the backend was sent.
+        // Read the state after the inventory, so that it includes every version that the backend was sent.
         let state = meta.view(State::clone);
         let epoch = state.recovery.epoch();
         let Some(inventory) = inventory else {
@@ -72,9 +73,10 @@ impl Admission {
         Ok(())
     }
 
-    /// One link at a time waits for the other surveys and settles all that are complete. A backend that was added after the
-    /// recovery is not awaited, but may hold the only copies of partitions that are still undecided. Earlier holders of such
-    /// partitions are surveyed again, and follow if those roll forward.
+    /// Waits for the other backends' surveys (inventories) and proposes the settlement for all complete ones, one link
+    /// at a time. A backend added after the recovery is not awaited, but may hold the only copies of undecided
+    /// partitions. Backends reconciled earlier that hold such partitions are surveyed again, and updated if those
+    /// partitions roll forward.
     async fn settle(&self, meta: &Meta, backend: BackendId, term: u64) -> Result<()> {
         let _alone = self.settling.lock().await;
         let state = meta.view(State::clone);
@@ -117,7 +119,8 @@ impl Admission {
     }
 }
 
-/// Gives tables the later columns that they need to roll forward, and brings the surveys up to date with the catalog's columns.
+/// Applies the later column changes that tables need in order to roll forward, then refreshes the surveys against the
+/// new schemas.
 async fn change_columns(meta: &Meta, surveys: &mut Surveys, term: u64) -> Result<Vec<TableId>> {
     let mut altered = Vec::new();
     for change in plan::column_changes(&meta.view(State::clone), surveys, now_ms()) {
@@ -137,19 +140,19 @@ async fn change_columns(meta: &Meta, surveys: &mut Surveys, term: u64) -> Result
     Ok(altered)
 }
 
-/// A copy of a tablet that a backend keeps for the operator.
+/// A tablet copy that a backend has set aside for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SetAsideTablet {
-    /// The tablet.
+    /// The tablet id.
     pub tablet: TabletId,
-    /// Its table, which the catalog may not have.
+    /// The table id, which the catalog may not have.
     pub table: TableId,
-    /// Its partition, likewise.
+    /// The partition id, which the catalog may not have.
     pub partition: PartitionId,
-    /// Its directory on the backend.
+    /// The copy's directory on the backend.
     pub path: String,
-    /// Its last version.
+    /// The copy's last version.
     pub version: u64,
     /// The last of its versions that the catalog has; `None` if the catalog lacks the partition.
     pub shared_version: Option<u64>,

@@ -1,8 +1,9 @@
 //! Decides what happens to the replicas of a backend after a metadata recovery. Pure.
 //!
-//! A replica with versions that this state did not issue is set aside and put back at the last version that both share. If
-//! compaction has merged that version away on every replica of some tablet, cutting would lose older rows too, so the whole
-//! partition rolls forward to a version that all its tablets have, and its table takes the columns of that version.
+//! A replica with versions that the recovered metadata did not issue is set aside, then reinstated at the last version
+//! that it shares with the metadata. If compaction has merged that version away on every replica of some tablet,
+//! rolling back would lose older rows too. The whole partition then rolls forward to a version that all its tablets
+//! have, and its table adopts the columns of that version.
 
 use super::columns::extends;
 use coffer_fe_meta::catalog::recovery::Lineage;
@@ -18,7 +19,6 @@ use coffer_table::Schema;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// Where a copy is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
     InService,
@@ -37,7 +37,7 @@ pub(super) struct Copy {
     pub(super) partition: PartitionId,
     pub(super) version: u64,
     pub(super) lineage: Lineage,
-    /// The versions that it is known to provide.
+    /// The versions that the copy is known to provide.
     pub(super) available: Vec<u64>,
 }
 
@@ -50,7 +50,7 @@ impl Copy {
     }
 }
 
-/// What a backend holds.
+/// The tablet copies and staged loads on a backend.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Inventory {
     /// The epoch of each usable data directory.
@@ -108,8 +108,8 @@ impl<'a> Catalog<'a> {
     }
 }
 
-/// Refuses a backend that holds data of a later state, unless a recovery epoch accounts for it. That happens when an old copy of
-/// the metadata directory is started: new loads would get the versions of existing ones and vanish.
+/// Rejects a backend whose data is newer than the metadata, unless a recovery epoch accounts for it. This happens when
+/// a frontend starts from an old copy of the metadata directory: new loads would reuse existing versions and vanish.
 pub(super) fn check(state: &State, inventory: &Inventory) -> Result<()> {
     let (catalog, epoch) = (Catalog::of(state), state.recovery.epoch());
     let refusal = |evidence: String| {
@@ -134,8 +134,8 @@ pub(super) fn check(state: &State, inventory: &Inventory) -> Result<()> {
     Ok(())
 }
 
-/// The copies to set aside: replicas that this state does not account for, or of which the backend has a more complete copy
-/// elsewhere, and such copies in the trash.
+/// The copies to set aside: replicas with versions that the metadata lacks, replicas of which the backend has a more
+/// complete copy elsewhere, and the best copy of an expected tablet if it is in the trash.
 pub(super) fn to_set_aside<'a>(state: &State, backend: BackendId, inventory: &'a Inventory) -> Vec<&'a Copy> {
     let catalog = Catalog::of(state);
     // Of equally complete copies, one in service is best and one in the trash worst.
@@ -161,7 +161,7 @@ pub(super) fn earlier_holders(state: &State) -> BTreeSet<BackendId> {
     replicas.copied().filter(|backend| !state.recovery.awaits(*backend)).collect()
 }
 
-/// The replicas of such a backend that were cut to a version which their partition has now left behind.
+/// The replicas of an already reconciled backend that are behind the version to which their partition rolls forward.
 pub(super) fn overtaken<'a>(settlement: &Settlement, inventory: &'a Inventory) -> Vec<&'a Copy> {
     let versions: BTreeMap<PartitionId, u64> =
         settlement.forward.iter().map(|one| (one.partition, one.version)).collect();
@@ -169,7 +169,7 @@ pub(super) fn overtaken<'a>(settlement: &Settlement, inventory: &'a Inventory) -
     inventory.copies.iter().filter(|copy| copy.place == Place::InService).filter(is_behind).collect()
 }
 
-/// The inventories that a settlement rests on.
+/// The inventories on which a settlement is based.
 pub(super) type Surveys = BTreeMap<BackendId, Arc<Inventory>>;
 
 /// An undecided partition and, by tablet, the copies that have all its committed versions.
@@ -235,7 +235,7 @@ pub(super) fn column_changes(state: &State, surveys: &Surveys, now_ms: u64) -> V
     tables.filter_map(|(db, table)| change(db, table)).collect()
 }
 
-/// Fixes the versions of the partitions on these backends.
+/// Decides the final versions of the partitions on the surveyed backends.
 pub(super) fn settlement(state: &State, surveys: &Surveys, now_ms: u64) -> Settlement {
     let forward = merged_partitions(state, surveys).values().filter_map(Candidates::roll_forward).collect();
     let catalog = Catalog::of(state);
@@ -256,7 +256,7 @@ pub(super) fn settlement(state: &State, surveys: &Surveys, now_ms: u64) -> Settl
 }
 
 /// Whether a precommitted load was published or discarded after the metadata was saved. Committing it would block its
-/// partitions for good.
+/// partitions permanently.
 fn has_lost_rows(state: &State, load: &Transaction, surveys: &Surveys) -> bool {
     if !matches!(load.state, TransactionState::Precommitted { .. }) || load.id.0 >= state.recovery.epoch() {
         return false;
@@ -267,9 +267,10 @@ fn has_lost_rows(state: &State, load: &Transaction, surveys: &Surveys) -> bool {
     holders.any(|backend| surveys.get(backend).is_some_and(|inventory| !inventory.staged.contains(&load.id)))
 }
 
-/// The set-aside copies to put back, each with its version. One of which nothing returns is listed at the empty first
-/// version, so that the backend still prepares its rows for the operator. Those that the catalog expects on another backend
-/// return too: the replica may have moved here after the metadata was saved, and repairs copy from it.
+/// The set-aside copies to reinstate, each with its version. A copy with nothing to reinstate is listed at the empty
+/// first version, so that the backend still prepares its rows for the operator. Copies that the catalog expects on
+/// another backend are reinstated too: the replica may have moved here after the metadata was saved, and repairs copy
+/// from it.
 pub(super) fn to_reinstate<'a>(state: &State, inventory: &'a Inventory) -> Vec<(&'a Copy, u64)> {
     let catalog = Catalog::of(state);
     let serving: BTreeSet<TabletId> =

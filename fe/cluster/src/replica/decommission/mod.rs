@@ -1,16 +1,16 @@
-//! Replicas leave decommissioned backends, while this frontend leads; then the backends leave the cluster. Replicas that are
-//! lost, because their backend was dropped or is dead for too long, are made anew elsewhere in the same way.
+//! Moves replicas off decommissioned backends and then removes those backends. Replicas lost with a dropped or
+//! long-dead backend are recreated in the same way. Runs on the leader.
 //!
-//! In rounds (`plan`, `mover`): copies are made on other backends, as repairs make them, and take the place of the
-//! replicas in the catalog in one entry of the log, which passes over what was loaded into meanwhile. When that was so, the
-//! round copies what is new, then lets no load into its tables begin for a moment, waits for those that are open, copies
-//! once more, which now takes little, and tries again. A round that still fails is tried again later. Nothing is removed
-//! from a backend that leaves: it goes with its data when neither the catalog, nor the recycle bin, nor a job refers to it.
-//! What a backend that was dead, or that stays after all, has too many is removed by `backends::redundant_replicas`.
+//! Work proceeds in rounds (`plan`, `mover`). A round copies replicas to other backends, as a repair does, and swaps
+//! them into the catalog in one log entry, which skips tablets that were loaded into meanwhile. For those, the round
+//! copies the new data, briefly blocks new loads into their tables, waits for open loads, copies the small remainder
+//! and tries again. A round that still fails is retried later. Nothing is deleted from a decommissioned backend: it is
+//! removed with its data once neither the catalog, the recycle bin nor a job refers to it.
+//! `backends::redundant_replicas` removes the surplus on a backend that returns or stays.
 //!
-//! Nothing here is durable. A crash before the entry leaves a copy that nobody reads: the next round on that backend takes
-//! from it what it can use. A crash after it leaves nothing to do. A new leader begins with what the catalog says; CANCEL
-//! makes the entries of rounds that are under way pass over everything, so that what moved stays where it is.
+//! Nothing here is durable. A crash before the log entry leaves an unused copy, which the next round to that backend
+//! reuses where it can; a crash after it leaves nothing to do. A new leader starts from the catalog. After CANCEL, the
+//! entries of running rounds have no effect, and replicas that have already moved stay where they are.
 
 mod mover;
 mod plan;
@@ -30,37 +30,35 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Between looks at what there is to do.
+/// Interval between planning passes.
 const TICK: Duration = Duration::from_secs(2);
-/// Rounds at a time.
 const MAX_ROUNDS: usize = 8;
-/// After a round that failed; doubled each time, up to 32 times as long.
+/// Delay after a failed round. It doubles with each failure, up to 32 times this value.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// How often that is doubled.
 const MAX_DOUBLINGS: u32 = 5;
-/// A backend on which a copy failed gets no others for so long.
+/// How long a backend gets no new copies after one failed on it.
 const SPARE_FOR: Duration = Duration::from_secs(60);
-/// For so long nothing must have referred to a backend before it is dropped: a statement that chose its places before the
-/// backend was to leave has its entry by then.
+/// How long a backend must be unreferenced before it is dropped. A statement that placed replicas on it before the
+/// decommission has committed by then.
 const FREE_FOR: Duration = Duration::from_secs(5);
-/// Looks between complaints about what cannot move.
+/// Planning passes between warnings about replicas that cannot move.
 const COMPLAIN_EVERY_LOOKS: u64 = 30;
-/// Looks between searches for lost replicas, when nothing was found.
+/// Planning passes between searches for lost replicas while idle.
 const SEARCH_EVERY_LOOKS: u64 = 5;
-/// A backend with less room on its disks takes no replicas, bytes.
+/// Minimum free disk space for a backend to receive replicas.
 const MIN_ROOM_BYTES: u64 = 1 << 30;
 
-/// Drain while this frontend leads, until `shutdown`.
+/// Drains backends whenever this frontend is the leader, until `shutdown`.
 pub async fn run(replicas: Replicas, shutdown: Shutdown) {
     replicas.meta.while_leading(&shutdown, || Drain::new(replicas.clone()).lead()).await;
 }
 
-/// What runs at a time.
+/// The result of a background task: a round or a backend removal.
 enum Ended {
     Round {
         key: Key,
         result: Result<()>,
-        /// Backends onto which something could not be copied.
+        /// Backends to which a copy failed.
         faulty: BTreeSet<BackendId>,
     },
     Removed {
@@ -75,13 +73,13 @@ struct Drain {
     running: JoinSet<Ended>,
     keys: HashSet<Key>,
     removing: HashSet<BackendId>,
-    /// Since when nothing has referred to a backend.
+    /// When each backend became unreferenced.
     free: HashMap<BackendId, Instant>,
-    /// Not before, and how often it failed.
+    /// The earliest retry time and the failure count of each failed round.
     after: HashMap<Key, (Instant, u32)>,
     spared: HashMap<BackendId, Instant>,
     looks: u64,
-    /// Whether the last look found something to do.
+    /// Whether the last planning pass found work.
     unrest: bool,
 }
 
@@ -101,7 +99,7 @@ impl Drain {
         }
     }
 
-    /// Until this frontend stops leading or stops. What runs then is cancelled.
+    /// Runs until this frontend loses leadership or shuts down, which cancels the running rounds.
     async fn lead(mut self) {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -109,7 +107,7 @@ impl Drain {
             tokio::select! {
                 Some(ended) = self.running.join_next() => match ended {
                     Ok(ended) => self.ended(ended, Instant::now()),
-                    // Its key stays taken until the leader changes.
+                    // The round's key stays busy until the leader changes.
                     Err(error) => tracing::error!(%error, "a round of a drain panicked"),
                 },
                 _ = tick.tick() => (),
@@ -118,7 +116,7 @@ impl Drain {
         }
     }
 
-    /// Begin what there is to do.
+    /// Runs one planning pass and starts the work that it finds.
     fn look(&mut self, now: Instant) {
         self.looks += 1;
         let leaving: Vec<BackendId> = self.replicas.meta.view(leaving);
@@ -159,7 +157,7 @@ impl Drain {
         let busy = |key: &Key| keys.contains(key) || after.get(key).is_some_and(|(after, _)| *after > now);
         let (backends, config) = (&self.replicas.backends, &self.replicas.config);
         let patience = Duration::from_secs(config.tablet_repair_delay_factor_second.get());
-        // Of a copy, which is cheap: a look at millions of tablets must not hold up commits.
+        // Plan on a cheap clone, so that scanning millions of tablets does not block commits.
         let state = self.replicas.meta.view(State::clone);
         let takes = |backend: &&BackendId| backends.alive(**backend) && has_room(backends, **backend);
         let targets = state.backends.keys().filter(takes).filter(|backend| !self.spared.contains_key(backend));
@@ -169,7 +167,7 @@ impl Drain {
             Presence::Up | Presence::Unknown => false,
         };
         let dead = state.backends.keys().copied().filter(away).collect();
-        // Few replicas are asked for; what backends say must not wait while all tablets are gone through.
+        // Lock the registry per replica: few are queried, and backend reports must not wait for the whole scan.
         plan::plan(&state, &|tablet, backend| backends.replica(tablet, backend), (&targets, &dead), busy)
     }
 
@@ -211,12 +209,10 @@ impl Drain {
     }
 }
 
-/// The backends that are to leave.
 fn leaving(state: &State) -> Vec<BackendId> {
     state.backends.values().filter(|backend| backend.decommissioned).map(|backend| backend.id).collect()
 }
 
-/// Whether a disk of a backend has room for replicas.
 fn has_room(backends: &Backends, backend: BackendId) -> bool {
     let disks = backends.status(backend).map(|status| status.disks).unwrap_or_default();
     disks.iter().any(|disk| disk.usable && disk.available_bytes >= MIN_ROOM_BYTES)

@@ -1,7 +1,7 @@
-//! One round: copies are made, and take the place of replicas in the catalog.
+//! Executes one round: copies replicas and swaps the copies into the catalog.
 //!
-//! A replica that is lost for good is waited for by nobody: its copy is made of the committed version, which may wait for
-//! that very replica to become visible. Whoever publishes is told that replicas were exchanged ([`Replicas::moved`]).
+//! A lost replica is replaced at the committed version, because that version may need this very replica to become
+//! visible. [`Replicas::moved`] tells the publisher about the swap.
 
 use super::plan::Move;
 use crate::backends::{Kept, Replica};
@@ -18,16 +18,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Copies at a time onto and from one backend, of all rounds together.
+/// Maximum concurrent copies to and from one backend, across all rounds.
 const MAX_COPIES_PER_BACKEND: usize = 4;
-/// A copy that takes longer has failed.
 const COPY_WITHIN: Duration = Duration::from_secs(3_600);
-/// How long loads into a table are held at most while its last copies are made.
+/// Maximum time for which a table's new loads are blocked during its final copies.
 const HOLD_WITHIN: Duration = Duration::from_secs(10);
-/// Of that, how long it is waited for committed loads to become visible, when a lost replica may be what they wait for.
+/// How much of `HOLD_TIMEOUT` to wait for committed loads to become visible, when a lost replica may be blocking them.
 const VISIBLE_WITHIN: Duration = Duration::from_secs(4);
 
-/// Copies at a time, by backend.
+/// Per-backend permits that limit concurrent copies.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     backends: Mutex<HashMap<BackendId, Arc<Semaphore>>>,
@@ -39,26 +38,25 @@ impl Slots {
         Arc::clone(backends.entry(backend).or_insert_with(|| Arc::new(Semaphore::new(MAX_COPIES_PER_BACKEND))))
     }
 
-    /// Run when both backends have room; asked for in the same order by all, so that nobody waits in a circle.
+    /// Runs `work` with a permit for both backends. Permits are acquired in id order to avoid deadlock.
     async fn run<T>(&self, pair: (BackendId, BackendId), work: impl Future<Output = T>) -> T {
         let (first, second) = (self.of(pair.0.min(pair.1)), self.of(pair.0.max(pair.1)));
-        // A semaphore that nobody closes.
+        // The semaphore is never closed, so this cannot fail.
         let _first = first.acquire().await;
         let _second = if pair.0 == pair.1 { None } else { second.acquire().await.ok() };
         work.await
     }
 }
 
-/// One round.
 pub(super) struct Mover {
     replicas: Replicas,
     slots: Arc<Slots>,
     together: bool,
     hold_within: Duration,
     visible_within: Duration,
-    /// Backends onto which something could not be copied.
+    /// Backends to which a copy failed.
     pub(super) faulty: BTreeSet<BackendId>,
-    /// Copies that nobody may drop before they are in the catalog, or given up.
+    /// Guards that protect the copies from being dropped until they are in the catalog or abandoned.
     kept: Mutex<Vec<Kept>>,
 }
 
@@ -83,7 +81,7 @@ impl Mover {
         {
             return Err(error.clone());
         }
-        // What was loaded into meanwhile: first what is new, then the rest while nothing is loaded.
+        // For tablets loaded into meanwhile: copy the new data, then block loads and copy the remainder.
         let late = self.outdated(&wanted, &failed);
         if !late.is_empty() {
             self.copy(&late).await;
@@ -96,13 +94,13 @@ impl Mover {
         }
     }
 
-    /// While no load begins.
+    /// Finishes the moves while new loads into their tables are blocked.
     async fn move_held(&mut self, moves: Vec<Move>) -> Result<()> {
         let tables: BTreeSet<TableId> = moves.iter().map(|found| found.swap.table).collect();
         let wanted: Vec<ReplicaSwap> = moves.iter().map(|found| found.swap).collect();
         let _hold = self.replicas.holds().hold(tables.iter().copied().collect());
         if wanted.iter().all(|swap| swap.lost) {
-            // Those that are committed may wait for what is lost.
+            // Committed loads may be blocked by the lost replica, so limit the wait.
             let _ = tokio::time::timeout(self.visible_within, self.settled(&tables, false)).await;
             self.settled(&tables, true).await?;
         } else {
@@ -119,7 +117,7 @@ impl Mover {
         Err(Error::conflict("the tables changed while their replicas were moved"))
     }
 
-    /// Wait until no load into these is open, nor, unless they do not count, waits to become visible.
+    /// Waits until these tables have no open loads and, unless `only_open`, no unpublished ones.
     async fn settled(&self, tables: &BTreeSet<TableId>, only_open: bool) -> Result<()> {
         let meta = &self.replicas.meta;
         let mut applied = meta.applied();
@@ -139,7 +137,7 @@ impl Mover {
         }
     }
 
-    /// Copy, and put what was copied in force; what could not be copied, and why.
+    /// Copies replicas and swaps the successful copies into the catalog. Returns the errors of the failed ones.
     async fn copy_and_swap(&mut self, moves: Vec<Move>) -> Result<BTreeMap<TabletId, Error>> {
         let failed = self.copy(&moves).await;
         let copied = moves.into_iter().map(|found| found.swap).filter(|swap| !failed.contains_key(&swap.tablet));
@@ -149,7 +147,7 @@ impl Mover {
             let change = DrainChange::Swap { swaps, together: self.together };
             let done = self.replicas.meta.propose(Command::Drain(change)).await;
             if lost {
-                // Also when it failed: it may be in the log.
+                // Record the move even if the proposal failed, since it may still have been committed.
                 self.replicas.record_move();
             }
             done?;
@@ -171,7 +169,7 @@ impl Mover {
 
     async fn copy_one(&self, found: &Move) -> Result<()> {
         let swap = &found.swap;
-        // An empty tablet is nowhere.
+        // An empty tablet has no files to copy.
         let Some(source) = found.sources.first() else { return Ok(()) };
         let shared = &self.replicas;
         let kept = shared.backends.keep(swap.tablet, swap.to).ok_or_else(|| {
@@ -191,7 +189,7 @@ impl Mover {
             version: swap.version,
             sources,
         });
-        // An id of its own each time: the same replica may be copied again.
+        // Use a new id each time, because the same replica may be copied again.
         let id = format!("clone/{}/{}", swap.tablet, shared.backends.unique());
         let copy = tokio::time::timeout(COPY_WITHIN, shared.backends.run(swap.to, id, work));
         match self.slots.run((swap.to, *source), copy).await {
@@ -200,8 +198,8 @@ impl Mover {
         }
     }
 
-    /// Of these, what is still to be moved, as it is now; without what `failed`. What vanished, moved, or has to stay
-    /// because of CANCEL, is not.
+    /// The moves in `wanted` that are still needed, at their current versions. Omits those that `failed`, and tablets
+    /// that were dropped, have moved or must stay because of CANCEL.
     fn outdated(&self, wanted: &[ReplicaSwap], failed: &BTreeMap<TabletId, Error>) -> Vec<Move> {
         let shared = &self.replicas;
         shared.meta.view(|state| {
@@ -215,7 +213,6 @@ impl Mover {
     }
 }
 
-/// See [`Mover::outdated`].
 fn still_to_move(
     state: &State,
     look: &dyn Fn(TabletId, BackendId) -> Replica,
@@ -234,7 +231,7 @@ fn still_to_move(
                 continue;
             }
             let version = lot.version_to_copy(swap.lost);
-            // Without a source in reach the copy fails and says so.
+            // Without a reachable source, let the copy fail and report the error.
             let sources = sources(look, tablet, version, state.backends.keys().copied());
             let sources = sources.unwrap_or_else(|| tablet.replicas.clone());
             moves.push(Move { swap: ReplicaSwap { version, ..**swap }, sources });
@@ -258,7 +255,7 @@ mod tests {
         backend
     }
 
-    /// A fourth backend, and the moves of the table onto it, when so many replicas are healthy.
+    /// Adds a fourth backend and plans the table's moves from `from` to it.
     async fn moves(meta: &Meta, from: BackendId) -> Vec<Move> {
         meta.propose(Command::AddBackends { addresses: vec![("c".to_owned(), 1)], now_ms: 0 }).await.unwrap();
         meta.view(|state| {
@@ -332,7 +329,7 @@ mod tests {
         decommission(&meta, true).await;
         commit(&meta, open).await;
         meta.propose(Command::MakeVisible { transaction: open, now_ms: 1 }).await.unwrap();
-        // The tablets have rows now, and no backend is there to copy them.
+        // The tablets now have rows, and no backend is reachable to copy them.
         let mut mover = mover(&replicas);
         let error = mover.run(moves).await.unwrap_err();
         assert_eq!(error.kind(), coffer_stdx::ErrorKind::Unavailable, "{error}");
@@ -352,7 +349,7 @@ mod tests {
         assert!(hasty.run(moves.clone()).await.is_err(), "rows are on their way");
         commit(&meta, open).await;
         let mut mover = Mover { visible_within: Duration::from_millis(1), ..mover(&replicas) };
-        // Committed and not visible: the copy of the committed version fails, since there is no backend to make it.
+        // The load is committed but not visible. Copying the committed version fails because no backend is reachable.
         let error = mover.run(moves).await.unwrap_err();
         assert_eq!(error.kind(), coffer_stdx::ErrorKind::Unavailable, "{error}");
         assert_eq!(replicas.moved(), 2, "the publisher looks again");

@@ -1,8 +1,8 @@
-//! Which replicas of leaving or lost backends go where, and from where they are copied; and where more replicas go, when
-//! their number was raised. Pure.
+//! Plans the sources and targets of replicas that move off decommissioned or lost backends, and of extra replicas after
+//! the replica count was raised. Pure.
 //!
-//! The moves of one table make a round. A bucket of a colocation group is a round of its own: its tablets, of all
-//! partitions and tables of the group, get the same new backend in one step, so that the group stays together.
+//! The moves of one table form a round. Each bucket of a colocation group is its own round: its tablets in all
+//! partitions and tables move to the same backend in one step, so that the group stays colocated.
 
 use crate::backends::Replica;
 use crate::replica::sources::sources;
@@ -13,26 +13,24 @@ use coffer_fe_meta::state::State;
 use coffer_proto::ids::{BackendId, DbId, TableId, TabletId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Moves in a round of one table.
+/// Maximum moves in a round for one table.
 pub(super) const ROUND_MOVES: usize = 64;
 
-/// What one replica is, as far as the leader knows.
+/// Returns the state of a replica as known to the leader.
 pub(super) type Look<'a> = &'a dyn Fn(TabletId, BackendId) -> Replica;
 
-/// What a round is about; of each one runs at a time.
+/// The subject of a round. At most one round runs per key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Key {
-    /// A table.
     Table(TableId),
     /// A bucket of a colocation group of a database.
     Bucket(DbId, String, usize),
 }
 
-/// A replica to move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Move {
     pub(super) swap: ReplicaSwap,
-    /// Healthy replicas, the newest first; none are needed of an empty tablet.
+    /// Healthy replicas to copy from, newest first. An empty tablet needs none.
     pub(super) sources: Vec<BackendId>,
 }
 
@@ -41,11 +39,11 @@ pub(super) struct Move {
 pub(super) struct Round {
     pub(super) key: Key,
     pub(super) moves: Vec<Move>,
-    /// All in one step, or each when it is ready.
+    /// Whether all moves must be swapped in atomically, as opposed to individually.
     pub(super) together: bool,
 }
 
-/// What there is to do.
+/// The rounds to run, and the tablets that cannot move.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) rounds: Vec<Round>,
@@ -55,11 +53,11 @@ pub(super) struct Plan {
     pub(super) homeless: BTreeSet<TabletId>,
 }
 
-/// A tablet of a bucket.
+/// A tablet of a colocation bucket, with its partition.
 type Member<'a> = (Lot<'a>, &'a Tablet);
 
-/// Plan moves off all leaving backends, off those of the `dead`, and off those that are not in the catalog any more, onto
-/// `targets`. What `busy` says is left alone.
+/// Plans moves onto `targets` from backends that are being decommissioned, `dead` or no longer in the catalog. Skips
+/// rounds for which `busy` returns true.
 pub(super) fn plan(
     state: &State,
     look: Look<'_>,
@@ -99,18 +97,18 @@ pub(super) fn plan(
 }
 
 enum Bucket {
-    /// To be moved as one; nothing, when all is well or it has to wait.
+    /// Moves to make atomically; empty if none is needed or possible yet.
     Moves(Vec<Move>),
-    /// The tablets do not lie together.
+    /// The bucket's tablets are not colocated.
     Apart,
 }
 
 struct Planner<'a> {
     look: Look<'a>,
-    /// To leave, or dead for too long.
+    /// Backends that are being decommissioned or have been dead for too long.
     leaving: BTreeSet<BackendId>,
     dead: &'a BTreeSet<BackendId>,
-    /// Replicas that each target has or gets; leaving backends are none.
+    /// The number of current and planned replicas on each target. Leaving backends are not targets.
     load: BTreeMap<BackendId, usize>,
     hosts: HashMap<BackendId, &'a str>,
 }
@@ -132,19 +130,18 @@ impl<'a> Planner<'a> {
         Planner { look, leaving, dead, load, hosts }
     }
 
-    /// Whether nothing of a backend can be counted on.
+    /// Whether a backend is dead or was dropped, so that its replicas are lost.
     fn is_lost(&self, backend: BackendId) -> bool {
         self.dead.contains(&backend) || !self.hosts.contains_key(&backend)
     }
 
-    /// The first of these from which a replica has to go; what is lost before what leaves.
+    /// The first of these backends that a replica must move off, taking lost ones before decommissioned ones.
     fn first_to_go(&self, replicas: impl Iterator<Item = BackendId> + Clone) -> Option<BackendId> {
         let lost = replicas.clone().find(|backend| self.is_lost(*backend));
         lost.or_else(|| replicas.clone().find(|backend| self.leaving.contains(backend)))
     }
 
-    /// The target that suits replicas which stay on `kept`: none of them, on another host than they when possible, with the
-    /// fewest replicas.
+    /// Picks a target outside `kept`, preferring another host and then the fewest replicas.
     fn target(&self, kept: &BTreeSet<BackendId>) -> Option<BackendId> {
         let taken: BTreeSet<&str> = kept.iter().filter_map(|backend| self.hosts.get(backend).copied()).collect();
         let near = |backend: &BackendId| self.hosts.get(backend).is_some_and(|host| taken.contains(host));
@@ -152,7 +149,7 @@ impl<'a> Planner<'a> {
         free.min_by_key(|(backend, load)| (near(backend), **load, **backend)).map(|(backend, _)| *backend)
     }
 
-    /// A tablet that goes by itself; of its replicas one at a time.
+    /// Plans a move for a single tablet, one replica at a time.
     fn one(&mut self, (lot, tablet): Member<'_>, rounds: &mut BTreeMap<Key, Round>, plan: &mut Plan) {
         let from = self.first_to_go(tablet.replicas.iter().copied());
         if from.is_none() && !lot.lacks_replicas(tablet) {
@@ -175,7 +172,7 @@ impl<'a> Planner<'a> {
         round.moves.push(found);
     }
 
-    /// A move, counted, if there is something to copy from.
+    /// Builds a move and adds it to the target's load; `None` if there is no source.
     fn moved(&mut self, (lot, tablet): Member<'_>, from: BackendId, to: BackendId) -> Option<Move> {
         let lost = self.is_lost(from);
         let version = lot.version_to_copy(lost);
@@ -186,7 +183,7 @@ impl<'a> Planner<'a> {
         Some(Move { swap, sources })
     }
 
-    /// The tablets of one bucket of a group.
+    /// Plans the moves for one bucket of a colocation group.
     fn bucket(&mut self, members: &[Member<'_>], plan: &mut Plan) -> Bucket {
         let replicas = members.iter().flat_map(|(_, tablet)| &tablet.replicas).copied();
         let Some(from) = self.first_to_go(replicas) else { return self.fill(members, plan) };
@@ -196,7 +193,7 @@ impl<'a> Planner<'a> {
         let place = first.replicas.iter().position(|backend| *backend == from).unwrap_or_default();
         let kept: BTreeSet<BackendId> = first.replicas.iter().copied().filter(|backend| *backend != from).collect();
         let forced = gone.first().and_then(|(_, tablet)| tablet.replicas.get(place).copied());
-        // Partitions that were made since others moved lie as the group lay then.
+        // Partitions created after others had moved use the group's placement at that time.
         let mut moved = first.replicas.clone();
         moved[place] = forced.unwrap_or(from);
         let together = going.iter().all(|(_, tablet)| tablet.replicas == first.replicas)
@@ -216,7 +213,8 @@ impl<'a> Planner<'a> {
         self.all_or_none(&going, from, to, plan)
     }
 
-    /// One more replica for the tablets of a bucket that have too few, such as those restored while a backend was down.
+    /// Plans one more replica for each tablet of a bucket that has too few, as after a restore while a backend was
+    /// down.
     fn fill(&mut self, members: &[Member<'_>], plan: &mut Plan) -> Bucket {
         let (short, full): (Vec<Member<'_>>, Vec<Member<'_>>) =
             members.iter().copied().partition(|(lot, tablet)| lot.lacks_replicas(tablet));
@@ -397,7 +395,7 @@ mod tests {
         let database = state.databases.remove(&fixtures::DB).unwrap();
         state.bin.insert(1, BinEntry { what: Dropped::Database(database), dropped_ms: 0 });
         assert_eq!(targets(&planned(&state, &ids([2, 3, 4]))), [(10, 2)]);
-        // With the loads that were on their way when it was replaced.
+        // The table was replaced while it had unpublished loads.
         let Dropped::Database(database) = &mut state.bin.get_mut(&1).unwrap().what else { panic!() };
         let tables = database.tables.values_mut().flat_map(|table| table.partitions.values_mut());
         tables.for_each(|partition| partition.committed_version = 6);
@@ -407,7 +405,7 @@ mod tests {
         assert_eq!(moved(5).sourceless, BTreeSet::from([TabletId(10)]));
     }
 
-    /// A table of a group with two partitions of two buckets.
+    /// A colocated table with two partitions of two buckets.
     fn grouped() -> Table {
         let mut table = at_version(fixtures::table(&[(1, &[10, 11]), (2, &[20, 21])], &[1, 2]), 5);
         table.properties.insert(COLOCATE_WITH.to_owned(), "g".to_owned());

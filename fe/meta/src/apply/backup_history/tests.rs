@@ -1,4 +1,4 @@
-//! What finished backups leave in the history, and its limits.
+//! Tests of the backup history's records and limits.
 
 use crate::apply::fixtures::{Sample, new_repository};
 use crate::catalog::backup_history::PastBackup;
@@ -9,7 +9,7 @@ use coffer_proto::ids::{JobId, RepositoryId};
 
 const FINISHED_MS: u64 = 200;
 
-/// Both partitions are at version 2.
+/// A sample in which both partitions are at version 2.
 fn loaded() -> Sample {
     let mut sample = Sample::new();
     load(&mut sample, "p1");
@@ -25,7 +25,7 @@ fn load(sample: &mut Sample, name: &str) {
     partition.committed_version += 1;
 }
 
-/// Runs a backup to its end. Its manifest has 100 bytes of data, of which 70 are reused.
+/// Runs a backup to completion. Its manifest has 100 bytes of data, of which 70 are reused.
 fn back_up_with(sample: &mut Sample, change: impl FnOnce(&mut NewBackup)) -> JobId {
     let mut new = sample.new_backup();
     change(&mut new);

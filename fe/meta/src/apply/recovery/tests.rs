@@ -1,4 +1,4 @@
-//! What a new epoch does to ids, jobs, loads and schedules, and how a settlement opens partitions again.
+//! Tests how a new epoch affects ids, jobs, loads and schedules, and how a settlement reopens partitions.
 
 use super::*;
 use crate::apply::fixtures::Sample;

@@ -1,4 +1,4 @@
-//! Restores in the replicated state: what is switched, kept and refused.
+//! Tests of restores in the replicated state: what is switched, kept and rejected.
 
 use super::*;
 use crate::apply::fixtures::Sample;
@@ -10,7 +10,7 @@ use crate::error::ErrorKind;
 use crate::limits;
 use std::collections::BTreeMap;
 
-/// A restore of the table as it is, under another name or into itself.
+/// A restore target copied from the sample table, either under another name or into the existing table.
 fn target(sample: &Sample, name: &str, into: Option<TableId>) -> RestoreTarget {
     let mut table = sample.table().clone();
     name.clone_into(&mut table.name);
@@ -71,7 +71,7 @@ fn one_entry_switches_all_tables() {
     let old = sample.table().clone();
     let targets = vec![target(&sample, "t", Some(sample.table)), target(&sample, "copy", None)];
     let mut part = targets.clone();
-    // Into the existing table only one partition.
+    // Restore only one partition into the existing table.
     part[0].table.partitions.retain(|_, partition| partition.name == "p1");
     part[0].sources.truncate(2);
     let job = start(&mut sample, part);
@@ -196,7 +196,7 @@ fn an_atomic_restore_takes_the_place_of_the_table_as_a_whole() {
     let old = sample.table;
     let wanted = RestoreTarget { replaces: Some(old), ..only_p1(target(&sample, "t", None)) };
     let job = start(&mut sample, vec![wanted]);
-    // Loads go on until the switch; what they wrote is then gone with the table.
+    // Loads continue until the switch; their rows are then dropped with the old table.
     let load = sample.begin("l");
     let drop = Command::DropTable { db: sample.db, table: old };
     sample.refuses(&drop, ErrorKind::Conflict, "is being restored by job");
@@ -225,7 +225,7 @@ fn cleaning_drops_what_the_restore_does_not_have() {
         RestoreOptions { clean_partitions: true, drop_tables: vec![other], recycle: true, ..RestoreOptions::default() };
     let wanted = only_p1(target(&sample, "t", Some(sample.table)));
     let job = start_with(&mut sample, options, vec![wanted]);
-    // A table that was made meanwhile is not one of those that were there.
+    // A table created after the submit is not cleaned.
     let later = sample.new_table("later");
     sample.create(&Command::CreateTable(later));
     switch_now(&mut sample, job);
@@ -399,7 +399,7 @@ fn a_load_that_lacks_backends_goes_to_the_recycle_bin_and_back_and_holds_up_noth
         switch_now(&mut sample, job);
         assert!(sample.state.restores[&job].warnings.concat().contains("is in the recycle bin with a load"));
         step(&mut sample, job, RestoreStep::Finished);
-        // Nobody waits for it there, and the loads are not forgotten.
+        // In the recycle bin the loads need not wait for replicas, and they are not forgotten.
         let visible = |transaction, now_ms| Command::MakeVisible { transaction, now_ms };
         sample.ok(&visible(first, 5));
         sample.ok(&visible(second, 5));
@@ -421,7 +421,7 @@ fn a_load_that_lacks_backends_goes_to_the_recycle_bin_and_back_and_holds_up_noth
         };
         sample.ok(&define(Definition::Recover { entry, name: None, now_ms: 7, views: None }));
         assert_eq!(sample.table().partitions[&p1], before);
-        // They wait for its replicas again, one after the other.
+        // After RECOVER the loads wait for their replicas again, in version order.
         sample.refuses(&visible(second, 9), ErrorKind::Conflict, "has to wait for version 2");
         sample.ok(&visible(first, 9));
         sample.ok(&visible(second, 9));
@@ -447,7 +447,7 @@ fn restores_one_after_the_other_keep_what_was_there_before_the_first() {
     assert!(sample.state.bin.contains_key(&original.0));
 }
 
-/// During a rolling upgrade, until every frontend knows better.
+/// This behaviour applies during a rolling upgrade, until all frontends are upgraded.
 #[test]
 fn under_earlier_rules_the_recycle_bin_is_what_earlier_builds_made_of_it() {
     let mut sample = Sample::new();
@@ -488,7 +488,7 @@ fn a_table_reserves_the_periods_of_restored_partitions_with_the_switch() {
         "frontends of earlier builds would reserve nothing"
     );
     let job = JobId(sample.create(&command));
-    // Somebody reserves another period meanwhile, which only earlier rules allow.
+    // Reserve another period during the restore, which only earlier feature versions allow.
     let key = crate::catalog::table::RESERVED_PERIODS;
     let properties = BTreeMap::from([(key.to_owned(), "[2023-01-01,2023-01-02]".to_owned())]);
     let set = Command::SetProperties { db: sample.db, table, properties };
@@ -652,7 +652,7 @@ fn bytes_are_counted_once_per_task_and_outlive_the_cleanup() {
     assert_eq!(kept, [RestoredBytes { downloaded: 2, peer_copied: 4, reused: 6 }]);
 }
 
-/// Replaces table `t` as a pass of a standby does. Returns whether the old table went to the recycle bin.
+/// Replaces table `t` as a standby's restore does. Returns whether the old table went to the recycle bin.
 fn mirror_pass(sample: &mut Sample) -> bool {
     let options = RestoreOptions { mirror: true, purge: true, recycle: true, ..RestoreOptions::default() };
     let (old, wanted) = (sample.table, target(sample, "t", None));
@@ -675,7 +675,7 @@ fn a_standby_erases_only_what_an_earlier_pass_gave_it() {
         let marks = [("standby", "true"), (STANDBY_OWNER, "me")].map(|(key, value)| (key.to_owned(), value.to_owned()));
         sample.state.databases.get_mut(&sample.db).unwrap().properties.extend(marks);
         assert_eq!([mirror_pass(&mut sample), mirror_pass(&mut sample)], [keeps, false]);
-        // It was opened by hand, took a load, and is a standby again.
+        // Simulate a standby that was opened manually, loaded, and made a standby again.
         let table = sample.state.databases.get_mut(&sample.db).unwrap().tables.get_mut(&sample.table).unwrap();
         table.partitions.values_mut().for_each(|partition| partition.visible_ms += 1);
         assert_eq!([mirror_pass(&mut sample), mirror_pass(&mut sample)], [keeps, false]);

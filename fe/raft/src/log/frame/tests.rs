@@ -1,4 +1,4 @@
-//! The format byte by byte: golden bytes, every torn length, every flipped byte.
+//! Byte-level tests of the log format: golden files, torn writes and bit flips.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn batch(records: &[(Kind, &str)], number: u64) -> Vec<u8> {
     batch.seal(HEAD.salt, number)
 }
 
-/// A file of three batches, and where each ends (with its acknowledgement).
+/// A file of three batches, and the end offset of each, including its acknowledgement.
 fn sample() -> (Vec<u8>, Vec<usize>) {
     let mut file = head(HEAD).to_vec();
     let mut ends = Vec::new();
@@ -51,12 +51,11 @@ fn a_torn_tail_is_cut_at_every_byte() {
     let (file, ends) = sample();
     let zeros = [0; 64];
     for length in HEAD_BYTES..=file.len() {
-        // What was written of the last batch, with nothing behind it, with the zeros of a file filled ahead, and with other
-        // bytes that a disk may show for pages that were never synced.
+        // Follow the torn batch with nothing, with preallocated zeros, and with garbage, as from unsynced pages.
         for tail in [&zeros[..0], &zeros[..], &[0xAA; 40][..]] {
             let torn = [&file[..length], tail].concat();
             let scanned = scan(&torn, HEAD, true).unwrap_or_else(|damage| panic!("{length}: {damage:?}"));
-            // A batch without its acknowledgement counts when it is whole: it may have been durable.
+            // A complete batch counts even without its acknowledgement, because it may have been durable.
             let whole = ends.iter().filter(|end| **end - MARK_BYTES <= length).count();
             assert_eq!(scanned.next, HEAD.first + whole as u64, "{length}");
             assert!(scanned.end as usize <= length);
@@ -68,7 +67,7 @@ fn a_torn_tail_is_cut_at_every_byte() {
 #[test]
 fn a_later_part_of_a_torn_batch_alone_is_still_a_torn_tail() {
     let (file, ends) = sample();
-    // The pages of the last batch reached the disk in another order: its first half is missing, its last is there; its
+    // The last batch's pages reached the disk out of order: its start is missing, its end is present, and its
     // acknowledgement was never written.
     let last = ends[1]..ends[2] - MARK_BYTES;
     for missing in 1..last.len() {
@@ -77,7 +76,7 @@ fn a_later_part_of_a_torn_batch_alone_is_still_a_torn_tail() {
         let scanned = scan(&torn, HEAD, true).unwrap();
         assert_eq!((scanned.next, scanned.end), (7, ends[1] as u64), "{missing}");
     }
-    // The acknowledgement of the batch before is missing as well, as it was not synced either.
+    // The previous batch's acknowledgement is missing too, since it was not synced either.
     let mut torn = file[..last.end].to_vec();
     torn[ends[1] - MARK_BYTES..ends[1]].fill(0);
     assert_eq!(scan(&torn, HEAD, true).unwrap().next, 7);
@@ -95,7 +94,7 @@ fn every_flipped_byte_of_what_was_acknowledged_is_damage_with_its_place() {
                 let start = ends.iter().rev().find(|end| **end <= at).copied().unwrap_or(HEAD_BYTES);
                 assert!(!last_mark && (start..=at).contains(&(damage.offset as usize)), "{at}: {damage:?}");
             }
-            // Only the newest acknowledgement itself is not proven by anything behind it, and nothing is lost with it.
+            // Only damage to the newest acknowledgement passes as a torn tail, and that loses no data.
             Ok(scanned) => assert!(last_mark && scanned.records.len() == 4, "byte {at}"),
         }
         assert!(scan(&broken, HEAD, false).is_err(), "byte {at} of an older file");
@@ -113,7 +112,7 @@ fn an_older_file_must_end_with_a_whole_batch() {
     let (file, ends) = sample();
     assert!(scan(&file, HEAD, false).is_ok());
     for length in HEAD_BYTES..file.len() {
-        // Behind a batch, with its acknowledgement or without.
+        // Valid only at the end of a batch, with or without its acknowledgement.
         let whole = length == HEAD_BYTES || ends.contains(&length) || ends.contains(&(length + MARK_BYTES));
         assert_eq!(scan(&file[..length], HEAD, false).is_ok(), whole, "{length}");
     }

@@ -7,7 +7,7 @@ use crate::migrate::live::marks::Claim;
 use coffer_stdx::testing::seeds;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-/// More actions than any run takes.
+/// Upper bound on the number of actions in a run.
 const MAX_ACTIONS: usize = 5_000;
 
 #[derive(Debug, Clone)]
@@ -17,7 +17,7 @@ enum Statement {
     Restore { owner: String, rows: u64 },
 }
 
-/// Rows are counted: the source only appends, so equal counts mean equal rows.
+/// The simulated clusters. Only row counts are modelled: the source only appends, so equal counts mean equal rows.
 #[derive(Debug, Default)]
 struct World {
     seed: u64,
@@ -75,7 +75,7 @@ impl World {
         Ok(())
     }
 
-    /// The request may be lost or delayed, and so may the reply.
+    /// Send a statement. The request or the reply may be lost or delayed.
     fn send(&mut self, statement: Statement) -> Result<()> {
         self.fault()?;
         if let Err(error) = self.fault() {
@@ -163,7 +163,7 @@ impl Run {
         Run { machine: Cutover::new(id), claim, step: None, pass: Pass::Done, paused: false }
     }
 
-    /// One observation or one statement.
+    /// Perform one observation or one statement.
     fn act(&mut self, world: &mut World) -> Option<Outcome> {
         let Some(step) = self.step.take() else {
             let source = world.fault().map(|()| world.source.clone());
@@ -182,7 +182,7 @@ impl Run {
                 world.send(Statement::Source(change.clone()))
             }
             Step::Open(change) | Step::Release(change) => world.send(Statement::Target(change.clone())),
-            // The pass does not compare rows here, so the invariants hold by the protocol alone.
+            // The simulated pass skips the row comparison, so the protocol alone must uphold the invariants.
             Step::CatchUp | Step::LastPass => match self.pass.advance(&mut self.claim, world) {
                 Ok(()) if !matches!(self.pass, Pass::Done) => {
                     self.step = Some(step);
@@ -196,7 +196,7 @@ impl Run {
     }
 }
 
-/// Runs a cutover beside a follower and `rival`, and kills it after `actions`.
+/// Runs a cutover concurrently with a follower and `rival`, and kills it after `actions` actions.
 fn run(world: &mut World, actions: usize, mut rival: Option<Run>) -> Option<Outcome> {
     let mut run = Run::new(world);
     let (mut follower, mut pass) = (Claim::new(Role::Follower, world.new_id()), Pass::Done);

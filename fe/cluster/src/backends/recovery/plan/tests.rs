@@ -1,4 +1,4 @@
-//! One partition of two tablets, each on two backends.
+//! Tests recovery planning on one partition of two tablets, each on two backends.
 
 use super::*;
 use crate::replica::fixtures::{DB, TABLE, state, table};
@@ -54,7 +54,7 @@ fn inventory(copies: Vec<Copy>) -> Inventory {
     Inventory { disks: BTreeMap::from([("d".into(), 0)]), copies, ..Inventory::default() }
 }
 
-/// Settles, and returns the versions that the two backends put back.
+/// Applies the settlement and returns the versions that the two backends reinstate.
 fn reinstated(mut state: State, first: Vec<Copy>, second: Vec<Copy>) -> [Vec<u64>; 2] {
     let surveys = BTreeMap::from([(FIRST, Arc::new(inventory(first))), (SECOND, Arc::new(inventory(second)))]);
     let settle = Command::Settle(settlement(&state, &surveys, 0));
