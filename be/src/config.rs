@@ -211,7 +211,7 @@ mod tests {
     use coffer_stdx::options;
 
     #[test]
-    fn the_defaults_pass_and_nonsense_does_not() {
+    fn defaults_are_valid_and_bad_values_are_rejected() {
         assert!(Config::default().check().is_ok());
         for broken in [
             Config { data_dirs: vec![], ..Config::default() },
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_explained_and_some_change() {
+    fn options_are_documented_and_some_change_at_runtime() {
         let config = Config::default();
         let shown = options::list(&config).unwrap();
         assert!(shown.iter().all(|option| !option.comment.is_empty()), "{shown:?}");

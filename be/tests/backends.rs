@@ -55,7 +55,7 @@ async fn a_stream_load_reaches_both_replicas_and_survives_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn filtered_rows_are_told_and_too_many_abort_the_load() {
+async fn filtered_rows_are_reported_and_too_many_abort_the_load() {
     let frontend = Frontend::start(&[1]).await;
     let one = Backend::start(1).await;
     frontend.greet(&[&one]).await;
@@ -102,7 +102,7 @@ async fn a_load_without_a_majority_fails_and_says_which_backend() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backend_without_a_leader_says_so() {
+async fn a_backend_without_a_leader_reports_it() {
     let one = Backend::start(1).await;
     let answer = one.load(&[], "1\ta\n").await;
     assert_eq!(answer["Status"], "Fail");
@@ -176,7 +176,7 @@ async fn an_older_leader_and_a_foreign_cluster_are_refused_and_tasks_repeat() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn parquet_and_packed_text_are_loaded_over_http() {
+async fn parquet_and_compressed_text_are_loaded_over_http() {
     let frontend = Frontend::start(&[1]).await;
     let one = Backend::start(1).await;
     frontend.greet(&[&one]).await;
@@ -228,7 +228,7 @@ async fn a_load_larger_than_its_memory_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scans_that_nobody_reads_yet_hold_up_no_other() {
+async fn unread_scans_do_not_block_other_scans() {
     let frontend = Frontend::start(&[1]).await;
     let one = Backend::start(1).await;
     frontend.greet(&[&one]).await;

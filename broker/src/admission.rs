@@ -75,7 +75,7 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test]
-    async fn what_does_not_fit_waits_in_turn_or_goes_elsewhere() {
+    async fn requests_over_the_budget_queue_or_are_rejected_as_busy() {
         let admission = Admission::new(Budget::new(4 << 20));
         let held = admission.enter(4 << 20, 0, false).await.unwrap();
         let mut waits = Box::pin(admission.enter(1 << 20, 0, false));

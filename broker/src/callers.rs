@@ -54,14 +54,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_from_outside_is_short_and_harmless() {
+    fn task_ids_are_truncated_and_sanitized() {
         assert_eq!(plain("upload/17/3"), "upload/17/3");
         assert_eq!(plain("a\"b\n\u{1b}[1m =c\u{fc}"), "ab1mc");
         assert_eq!(plain(&"x".repeat(5_000)).len(), TASK_CHARS);
     }
 
     #[test]
-    fn a_task_is_new_once_and_only_so_many_are_remembered() {
+    fn a_task_is_new_once_and_the_set_is_bounded() {
         let callers = Callers::default();
         assert!(callers.is_new(1, "upload/1/0") && !callers.clone().is_new(1, "upload/1/0"));
         assert!(callers.is_new(1, "upload/1/1") && callers.is_new(2, "upload/1/0"));
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn who_works_for_no_job_is_not_noted() {
+    fn requests_without_a_job_are_not_recorded() {
         let callers = Callers::default();
         assert!(callers.span(None).is_none() && callers.span(Some(&StorageSpec::default())).is_none());
         assert!(callers.noted.lock().unwrap().is_empty());

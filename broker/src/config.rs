@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_explained_and_some_change() {
+    fn options_are_documented_and_some_change_at_runtime() {
         let config = Config::default();
         let shown = options::list(&config).unwrap();
         assert!(shown.iter().all(|option| !option.comment.is_empty()), "{shown:?}");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_work_and_faults_are_named() {
+    fn defaults_are_valid_and_errors_name_the_option() {
         checked("").unwrap();
         checked("listen = '127.0.0.1:0'\nlocal_roots = ['/backup']\n[log]\nlevel = 'debug'").unwrap();
         for (text, says) in [

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_leader_is_refused_and_clusters_do_not_meet() {
+    fn older_terms_are_rejected_per_cluster() {
         let fences = Fences::default();
         for (cluster, term) in [("c", 5), ("c", 5), ("d", 1), ("c", 6)] {
             fences.check(&mark(cluster, term)).unwrap();
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_clusters_are_remembered() {
+    fn the_number_of_tracked_clusters_is_bounded() {
         let fences = Fences::default();
         for n in 0..=MAX_CLUSTERS {
             fences.check(&mark(&n.to_string(), 9)).unwrap();
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_write_that_was_overtaken_ends_in_an_error() {
+    async fn a_write_fails_if_a_newer_leader_appears() {
         let fences = Fences::default();
         let body = || stream::iter([Ok(Bytes::from_static(b"x"))]).boxed();
         fences.admit(Some(&spec(3))).unwrap();

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_an_object_needs_that_is_too_large_for_the_memory_is_said_and_enough() {
+    async fn the_budget_advised_for_an_oversized_object_is_sufficient() {
         let refused = put_largest(128).await;
         assert_eq!(refused.kind(), ErrorKind::NotSupported);
         let advised = refused.message().split_once("memory_budget_mib = ").unwrap().1;

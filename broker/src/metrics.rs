@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_shows_what_happened() {
+    fn the_page_shows_recorded_metrics() {
         let metrics = Metrics::new().unwrap();
         let running = metrics.begin("read");
         metrics.end("write", "ok");

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_smallest_limit_of_all_who_may_say_holds() {
+    fn the_lowest_configured_or_cluster_limit_applies() {
         let pace = Pace::new(100, 0);
         let now = || (pace.own.upload.per_second(), pace.own.download.per_second());
         assert_eq!(now(), (100, 0));
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn pings_change_the_limits_of_repositories_under_way() {
+    fn pings_update_the_limits_of_running_streams() {
         let pace = Pace::new(0, 0);
         let limit = |version, upload| RateLimit {
             key: "c/1".to_owned(),

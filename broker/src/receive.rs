@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_put_that_adds_up_is_a_body() {
+    async fn a_valid_put_yields_its_body() {
         assert_eq!(received(vec![chunk(0, "abc"), chunk(3, "de"), finish(&["abc", "de"])]).await.unwrap(), b"abcde");
         assert_eq!(received(vec![finish(&[])]).await.unwrap(), b"");
     }

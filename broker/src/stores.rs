@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_same_description_is_the_same_store_until_it_is_idle() {
+    async fn equal_specs_share_a_store_until_it_is_idle() {
         let stores = stores(true);
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn null_must_be_allowed_and_a_storage_named() {
+    async fn null_locations_need_the_option_and_requests_need_a_storage() {
         assert!(
             stores(false).get(spec("null://", ""), Instant::now()).await.unwrap_err().message().contains("allow_null")
         );

@@ -62,7 +62,7 @@ async fn behind(broker: &Running, location: String) -> Result<(Arc<dyn Store>, A
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn memory_behind_a_broker_keeps_the_contract() -> Result<()> {
+async fn memory_behind_a_broker_passes_the_contract_suite() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
     let (store, wire) = behind(&broker, "memory://contract".to_owned()).await?;
@@ -70,7 +70,7 @@ async fn memory_behind_a_broker_keeps_the_contract() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_behind_a_broker_keeps_the_contract() -> Result<()> {
+async fn a_directory_behind_a_broker_passes_the_contract_suite() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
     let (store, wire) = behind(&broker, below(&dir)).await?;
@@ -90,8 +90,8 @@ async fn a_directory_behind_a_broker_keeps_the_contract() -> Result<()> {
 
 /// Uses the minimum budget, so that only one put at a time has part memory, and virtual-hosted addressing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn s3_behind_a_broker_keeps_the_contract() -> Result<()> {
-    let test = "broker contract::s3_behind_a_broker_keeps_the_contract";
+async fn s3_behind_a_broker_passes_the_contract_suite() -> Result<()> {
+    let test = "broker contract::s3_behind_a_broker_passes_the_contract_suite";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
@@ -173,7 +173,7 @@ async fn errors_name_the_broker_the_object_and_the_cause() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_put_that_does_not_add_up_leaves_nothing() -> Result<()> {
+async fn a_put_that_fails_verification_leaves_nothing() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
     let mut client = ObjectsClient::new(coffer_proto::channel::connect(&broker.address)?);
@@ -202,7 +202,7 @@ async fn a_put_that_does_not_add_up_leaves_nothing() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_put_given_up_in_the_middle_leaves_nothing_and_frees_its_memory() -> Result<()> {
+async fn a_cancelled_put_leaves_nothing_and_frees_its_memory() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
     let store = remote(below(&dir), &[&broker.address])?;

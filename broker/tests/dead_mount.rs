@@ -44,11 +44,11 @@ impl Drop for Dead {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_mount_holds_up_nobody_else() -> Result<()> {
+async fn a_dead_mount_does_not_block_other_requests() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let Some(_dead) = Dead::mount(&dir.path().join("dead")) else {
         testing::skip(
-            "broker dead_mount::a_dead_mount_holds_up_nobody_else",
+            "broker dead_mount::a_dead_mount_does_not_block_other_requests",
             "this user may not mount a FUSE file system",
         );
         return Ok(());

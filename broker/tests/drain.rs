@@ -70,7 +70,7 @@ async fn within<T>(work: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_run_end_well_after_sigterm() -> Result<()> {
+async fn running_streams_complete_after_sigterm() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut broker = broker(dir.path(), 600)?;
     let store = broker.store(location(dir.path()), &[])?;
@@ -103,7 +103,7 @@ async fn streams_that_run_end_well_after_sigterm() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_does_not_end_in_time_is_cut_off_without_a_trace() -> Result<()> {
+async fn streams_that_exceed_the_drain_time_are_aborted_cleanly() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let mut broker = broker(dir.path(), 1)?;
     let store = broker.store(location(dir.path()), &[])?;

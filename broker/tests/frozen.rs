@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 const FROZEN: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_put_outlives_a_broker_that_stands_still_for_a_moment() -> Result<()> {
+async fn a_put_survives_a_briefly_frozen_broker() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = Broker::start(&[], &format!("local_roots = ['{}']", dir.path().display()))?;
     let store = broker.store(format!("file://{}/r", dir.path().display()), &[])?;

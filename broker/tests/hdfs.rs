@@ -15,8 +15,8 @@ use std::sync::Arc;
 const ANY: PutOptions = PutOptions { create_new: false, length_hint: None };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hdfs_behind_a_broker_keeps_the_contract() -> Result<()> {
-    let Some(hdfs) = Hdfs::shared("broker hdfs::hdfs_behind_a_broker_keeps_the_contract")? else {
+async fn hdfs_behind_a_broker_passes_the_contract_suite() -> Result<()> {
+    let Some(hdfs) = Hdfs::shared("broker hdfs::hdfs_behind_a_broker_passes_the_contract_suite")? else {
         return Ok(());
     };
     let broker = Broker::start(&[], "")?;
@@ -80,7 +80,7 @@ async fn kerberos_by_keytab() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn configuration_that_was_edited_holds_from_the_next_request_on() -> Result<()> {
+async fn edited_configuration_applies_from_the_next_request() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let point_to = |port: u16| {
         let property = format!("<property><name>fs.defaultFS</name><value>hdfs://127.0.0.1:{port}</value></property>");

@@ -204,7 +204,7 @@ async fn limits_reach_streams_that_run() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn garbled_bytes_blame_the_way_and_may_be_sent_again() -> Result<()> {
+async fn corruption_in_transit_is_reported_as_a_transient_network_error() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
     let mut client = ObjectsClient::new(coffer_proto::channel::connect(&broker.address)?);
@@ -222,7 +222,7 @@ async fn garbled_bytes_blame_the_way_and_may_be_sent_again() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_patient_request_ends_in_time_with_what_the_storage_said() -> Result<()> {
+async fn a_request_with_a_timeout_fails_in_time_with_the_storage_error() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
     // A listener that accepts connections but never responds.
@@ -250,7 +250,7 @@ async fn a_patient_request_ends_in_time_with_what_the_storage_said() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_waits_neither_for_the_memory_nor_for_the_rate_that_a_job_has_taken() -> Result<()> {
+async fn statements_do_not_queue_behind_jobs_for_memory_or_rate() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let broker = start(dir.path()).await?;
     let limit = v1::RateLimit { key: "r".to_owned(), upload_bytes_per_second: 1, ..v1::RateLimit::default() };

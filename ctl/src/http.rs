@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_is_read_to_its_end_or_its_bound() {
+    async fn a_response_is_read_to_eof_or_the_size_limit() {
         for (text, bytes) in [("HTTP/1.1 200 OK\r\n\r\n".to_owned(), Some(19)), ("x".repeat(20_000), Some(16_384))] {
             let (near, mut far) = tokio::io::duplex(64 << 10);
             far.write_all(text.as_bytes()).await.unwrap();

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read() {
+    fn urls_are_parsed() {
         for (text, address, user, password) in [
             ("mysql://root@h:1", "h:1", "root", "env"),
             ("mysql://a:p%40s@h", "h:9030", "a", "p@s"),

@@ -58,7 +58,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn options_may_stand_before_and_behind_a_tool() {
+    fn options_may_come_before_or_after_a_tool() {
         Arguments::command().debug_assert();
         for line in ["coffer-fe --meta-dir /m dump", "coffer-fe dump --meta-dir /m"] {
             let arguments = Arguments::try_parse_from(line.split(' ')).unwrap();

@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_says_who_what_and_how_it_ended() {
+    fn a_line_records_user_statement_and_outcome() {
         let error = coffer_fe_meta::error::unknown_table("t");
         let record = Record {
             kind: "statement",
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_rotated_and_the_oldest_goes() {
+    fn files_are_rotated_and_the_oldest_is_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let mut files = Files::open(dir.path(), 100).unwrap();
         for n in 0..60 {
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn old_files_keep_their_places_when_no_new_one_could_be_made() {
+    fn old_files_are_not_shifted_again_after_a_failed_rotation() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         let mut files = Files::open(dir.path(), 10).unwrap();
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_in_the_file_when_the_writer_ends() {
+    fn queued_lines_are_written_before_the_writer_ends() {
         let dir = tempfile::tempdir().unwrap();
         let files = Files::open(dir.path(), 1 << 20).unwrap();
         let (sender, receiver) = sync_channel(8);
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_writes_few_and_short_lines() {
+    fn failed_logins_are_rate_limited_and_truncated() {
         let (sender, lines) = sync_channel(QUEUE_LINES);
         let audit = Audit { lines: Some(sender), ..Audit::off() };
         let user = "x".repeat(100_000);

@@ -193,7 +193,7 @@ mod tests {
     use coffer_fe_meta::command::{AccountChange, Command};
 
     #[test]
-    fn failures_wait_longer_and_longer_and_are_forgotten() {
+    fn failure_delays_grow_and_expire() {
         let mut failures = Failures::default();
         let (one, other) = (|| door("eve", "10.0.0.1"), || door("eve", "10.0.0.2"));
         let start = Instant::now();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn few_failures_wait_at_a_time_and_other_users_of_the_address_are_not_touched() {
+    fn delayed_failures_are_limited_per_user_and_address() {
         let mut failures = Failures::default();
         let near = |last: u16| format!("2001:db8::7:{last:x}");
         let eve = door("eve", &near(1));

@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_shows_what_happened() {
+    fn the_page_shows_recorded_metrics() {
         let metrics = Metrics::new().unwrap();
         metrics.connections.inc();
         metrics.statement(None, Duration::from_millis(2));

@@ -199,7 +199,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_plugin_is_the_wished_one_where_the_account_has_its_digest() {
+    fn the_preferred_plugin_is_used_if_the_account_has_its_digest() {
         let both = Credentials::of_password("x");
         let native = Credentials::from_digests(both.native(), None);
         let sha2 = Credentials::from_digests(None, both.sha2());
@@ -218,7 +218,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn nonces_avoid_two_bytes() {
+    fn nonces_contain_no_nul_or_dollar() {
         for _ in 0..200 {
             assert!(Nonce::random().0.iter().all(|byte| (1..=127).contains(byte) && *byte != b'$'));
         }

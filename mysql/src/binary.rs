@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_read_with_old_types_and_without_sent_ones() {
+    fn arguments_reuse_earlier_types_and_skip_long_data() {
         let packet = [0b10, 1, 0x01, 0x80, 0xfd, 0, 0xfc, 0, 0x08, 0, 200, 5, 0, 0, 0, 0, 0, 0, 0];
         let first = Arguments::parse(&packet, 4, &[], |at| at == 2).unwrap();
         assert_eq!(first.values, [Value::UInt(200), Value::Null, Value::Null, Value::Int(5)]);

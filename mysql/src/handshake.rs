@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_for_tls_is_told_from_a_response() {
+    fn a_tls_request_is_distinguished_from_a_response() {
         let mut request = (capability::SSL | capability::PROTOCOL_41).to_le_bytes().to_vec();
         request.resize(32, 0);
         assert!(asks_for_tls(&request) && !asks_for_tls(&request[..31]) && !asks_for_tls(&[0; 32]));

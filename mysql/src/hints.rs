@@ -45,7 +45,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn signs_become_blanks() {
+    fn comment_delimiters_become_spaces() {
         for (sql, expected) in [
             ("select 1", "select 1"),
             ("/*!40101 SET NAMES utf8 */", "         SET NAMES utf8   "),

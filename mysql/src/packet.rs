@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn order_and_ends_are_watched() {
+    fn bad_sequence_numbers_and_truncation_are_detected() {
         run(async {
             let (near, mut far) = duplex(64);
             let mut near = Wire::new(near, 10, SOON);
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_takes_nothing_is_given_up() {
+    fn a_client_that_stops_reading_times_out() {
         run(async {
             let (near, _far) = duplex(8);
             let mut near = Wire::new(near, 10, Duration::from_millis(5));

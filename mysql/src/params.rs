@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn values_take_the_places() {
+    fn values_replace_the_placeholders() {
         let values = [Value::Int(-1), Value::text("it's \\ ?"), Value::Null];
         assert_eq!(
             substitute("select 5-?, ?, '?' where x is ?", &values).unwrap(),
@@ -80,7 +80,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(sql: String) {
+        fn arbitrary_input_does_not_panic(sql: String) {
             if let Ok(count) = count(&sql) {
                 let values = vec![Value::Null; usize::from(count)];
                 prop_assert!(substitute(&sql, &values).is_ok());

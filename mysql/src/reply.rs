@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn ends_depend_on_what_the_client_can() {
+    async fn terminators_depend_on_client_capabilities() {
         let rows = || Reply::rows(vec![Column::text("a")], vec![vec![Value::text("x")]]);
         let old = shape(0, Format::Text, rows()).await;
         assert_eq!(old, [(1, 1), (3, 24), (EOF, 5), (1, 2), (EOF, 5)]);

@@ -108,14 +108,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_much_is_not_gone_through() {
+    fn scanning_stops_beyond_the_statement_limit() {
         assert_eq!(statements(&"a;".repeat(MAX_STATEMENTS)).len(), MAX_STATEMENTS);
         assert_eq!(statements(&"a;".repeat(3 * MAX_STATEMENTS)).len(), MAX_STATEMENTS + 1);
     }
 
     proptest! {
         #[test]
-        fn no_text_panics(sql in r#"([a-z;?'"`\\#*/! \n-]|é|\PC){0,60}"#) {
+        fn arbitrary_input_does_not_panic(sql in r#"([a-z;?'"`\\#*/! \n-]|é|\PC){0,60}"#) {
             for statement in statements(&sql) {
                 prop_assert!(!statement.is_empty());
                 prop_assert_eq!(statements(statement), vec![statement]);

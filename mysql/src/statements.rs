@@ -167,7 +167,7 @@ mod tests {
     use crate::session::Rows;
 
     #[test]
-    fn pieces_become_the_value_once() {
+    fn long_data_is_used_for_one_execution() {
         let mut statements = Statements::new(2, 100);
         let id = statements.insert("select ?, ?", 2).unwrap();
         statements.append(id, 1, b"he");
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn cursors_that_nobody_reads_are_closed() {
+    async fn idle_cursors_are_closed() {
         const LONG: Duration = Duration::from_secs(60);
         let mut statements = Statements::new(100, 10_000);
         let first = left(&mut statements, 3 * LONG);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_numbers_are_errors_where_there_is_an_answer() {
+    fn unknown_ids_fail_commands_that_have_a_reply() {
         let mut statements = Statements::new(2, 30);
         assert_eq!(statements.execute(9, &[]).unwrap_err().code, 1243);
         assert_eq!(statements.reset(9).unwrap_err().code, 1243);

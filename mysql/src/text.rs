@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_is_its_cells() {
+    fn a_row_is_encoded_cell_by_cell() {
         let mut out = Vec::new();
         let columns = vec![Column::text("c"); 4];
         encode_row(&mut out, &columns, &[Value::Int(-12), Value::Null, Value::text("é"), Value::Double(f64::MIN)]);

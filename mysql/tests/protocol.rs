@@ -112,7 +112,7 @@ fn code(packet: &[u8]) -> u16 {
 }
 
 #[tokio::test]
-async fn texts_without_a_statement_are_done_at_once() {
+async fn queries_without_a_statement_succeed() {
     let mut raw = Raw::start(ServerOptions::default(), pending()).log_in().await;
     for text in ["", ";", " ;\n; ", "-- ping", "/* ping */"] {
         assert_eq!(raw.command(&[b"\x03", text.as_bytes()].concat()).await.unwrap()[0], 0, "{text:?}");
@@ -121,7 +121,7 @@ async fn texts_without_a_statement_are_done_at_once() {
 }
 
 #[tokio::test]
-async fn commands_that_are_not_done_are_answered() {
+async fn unsupported_commands_get_a_reply() {
     let mut raw = Raw::start(ServerOptions::default(), pending()).log_in().await;
     for (packet, expected) in [
         (&[0x1d][..], 1047),
@@ -165,7 +165,7 @@ impl Service for Dropping {
 }
 
 #[tokio::test]
-async fn a_login_is_judged_by_the_account_as_it_is_then() {
+async fn a_login_is_verified_against_the_current_account() {
     let (stream, far) = duplex(1 << 20);
     let peer = Peer { connection: 1, host: "pipe".to_owned() };
     let service = Dropping(AtomicU32::new(0));
@@ -220,7 +220,7 @@ async fn a_text_has_a_bounded_number_of_statements() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_nothing_goes_soon_after_the_stop() {
+async fn a_stalled_client_is_closed_soon_after_a_stop() {
     let (stream, far) = duplex(1 << 10);
     let peer = Peer { connection: 1, host: "pipe".to_owned() };
     let (stop, stopped) = oneshot::channel::<()>();
@@ -254,7 +254,7 @@ async fn a_query_ends_with_its_client() {
 }
 
 #[tokio::test]
-async fn commands_sent_ahead_are_kept() {
+async fn pipelined_commands_are_kept() {
     let mut raw = Raw::start(ServerOptions::default(), pending()).log_in().await;
     for sql in ["select slowly", "select user"] {
         raw.sequence = 0;
@@ -273,7 +273,7 @@ async fn commands_sent_ahead_are_kept() {
 }
 
 #[tokio::test]
-async fn a_server_that_stops_says_so_between_commands() {
+async fn shutdown_is_reported_between_commands() {
     let (stop, stopped) = oneshot::channel::<()>();
     let stopped = async move {
         stopped.await.ok();
@@ -285,7 +285,7 @@ async fn a_server_that_stops_says_so_between_commands() {
 }
 
 #[tokio::test]
-async fn silent_clients_are_ended() {
+async fn idle_clients_are_disconnected() {
     let soon = Duration::from_millis(20);
     let mut raw = Raw::start(ServerOptions { handshake_timeout: soon, ..ServerOptions::default() }, pending());
     raw.read().await.unwrap();

@@ -124,7 +124,7 @@ async fn tls_can_be_required_and_is_not_asked_for_twice() {
 }
 
 #[test]
-fn no_bytes_in_place_of_a_handshake_stop_the_server() {
+fn garbage_in_place_of_a_tls_handshake_does_not_crash_the_server() {
     let ends = ends();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let random = (any::<bool>(), proptest::collection::vec(any::<u8>(), 0..300));

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_speaks_something_else_is_told_from_a_wrong_certificate() {
+    async fn another_protocol_is_distinguished_from_a_wrong_certificate() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("ca.pem");
         std::fs::write(&file, "no certificate").unwrap();

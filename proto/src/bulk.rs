@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_understands_itself_and_what_is_generated_in_both_directions() {
+    async fn bulk_and_generated_code_interoperate_in_both_directions() {
         for (server, client) in [(true, true), (true, false), (false, true)] {
             let channel = serve(server).await;
             let mut generated = ObjectsClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_cut_garbled_or_too_long_is_an_error() {
+    async fn truncated_corrupt_and_oversized_messages_are_errors() {
         let chunk = ReadChunk { offset: 1, crc32c: 2, data: Bytes::from_static(b"abc") };
         let whole = frames(chunk.clone()).flat_map(|frame| frame.into_data().unwrap().to_vec()).collect::<Vec<u8>>();
         assert_eq!(read(whole.clone(), false).await.unwrap(), [chunk]);

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn channels_are_kept_up_to_a_bound_and_opened_anew_when_asked_to() {
+    async fn the_channel_cache_is_bounded_and_reconnects_on_request() {
         let channels = Channels::new(connect, 2);
         for address in ["h:1", "h:2", "h:2"] {
             channels.to(address).unwrap();

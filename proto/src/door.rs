@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_speaks_http2_is_let_in_with_every_byte_and_others_are_not() {
+    async fn only_http2_clients_are_accepted_and_no_byte_is_lost() {
         let (listener, address) = port().await;
         let mut door = open(listener, Greeting::Http2);
         for stranger in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"\0", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\r"] {
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_system_looks_after_connections_that_say_nothing() {
+    async fn accepted_sockets_use_tcp_keepalive() {
         let (listener, address) = port().await;
         let mut door = open(listener, Greeting::None);
         let _client = TcpStream::connect(address).await.unwrap();
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_has_so_many_places_and_gives_them_back() {
+    async fn slots_per_address_are_limited_and_released() {
         let places = Places::default();
         let [one, other] = [IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2])];
         let permit = || Arc::clone(&places.all).try_acquire_owned().unwrap();
@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_few_greedy_addresses_leave_places_for_others() {
+    async fn a_few_addresses_cannot_take_all_slots() {
         let places = Places::default();
         let take = |address| places.of(address, Arc::clone(&places.all).try_acquire_owned().ok()?);
         let mut held = Vec::new();
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_port_is_free_when_nobody_takes_connections_any_more() {
+    async fn the_port_closes_when_the_receiver_is_dropped() {
         let (listener, address) = port().await;
         drop(open(listener, Greeting::None));
         for _ in 0..1_000 {

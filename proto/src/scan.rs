@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sketches_know_their_keys_and_few_others() {
+    fn sketches_have_no_false_negatives_and_few_false_positives() {
         let keys = |range: std::ops::Range<i128>| range.map(|key| key_hash(key * 7 - 50));
         let sketch = KeySketch::new(keys(0..10_000), 10_000);
         let sketch = KeySketch::from_bytes(&sketch.to_bytes()).unwrap();

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_secret_only_this_machine_is_served_unless_somebody_says_otherwise() {
+    fn without_a_secret_only_loopback_is_allowed_by_default() {
         let none = |network, certificates, listen| {
             establish(Trust { secret_file: Path::new(""), network, certificates, listen })
         };
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_whole_token_opens() {
+    fn only_the_exact_token_is_accepted() {
         let token = "0123456789abcdef0123456789abcdef";
         assert!(carries(&format!("coffer/{token} tonic/0.14"), token));
         for wrong in

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_peer_is_told_from_a_limit() {
+    fn busy_is_distinguished_from_other_limit_errors() {
         let status = busy("all memory is taken");
         assert!(is_busy(&status) && !is_busy(&to_status(&Error::limit("slow down"))));
         let error = from_status(&status, "broker h:1");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_ends_is_no_answer() {
+    fn a_closed_connection_is_a_transport_failure() {
         let ended =
             Status::internal("h2 protocol error: http2 error: connection error received: not a result of an error");
         assert!(is_transport(&ended) && is_transport(&Status::unavailable("refused")));

@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_half_set_is_refused_by_name() {
+    fn incomplete_settings_are_rejected_by_name() {
         assert!(read(&TlsConfig::default()).unwrap().front.is_none());
         let some = PathBuf::from("/none");
         for (config, says) in [

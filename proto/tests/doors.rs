@@ -96,7 +96,7 @@ async fn say(address: SocketAddr, bytes: &[u8]) {
 }
 
 #[tokio::test]
-async fn who_has_the_token_is_served_and_others_are_not() {
+async fn only_calls_with_the_token_are_served() {
     let address = server().await;
     assert_eq!(friend(address).await, Ok(()));
     let stranger = || Endpoint::from_shared(format!("http://{address}")).unwrap();
@@ -143,7 +143,7 @@ fn garbage() -> impl Strategy<Value = Vec<u8>> {
 }
 
 #[test]
-fn no_bytes_stop_the_server() {
+fn arbitrary_bytes_do_not_stop_the_server() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let address = runtime.block_on(server());
     let tried = TestRunner::default().run(&garbage(), |bytes| {

@@ -82,7 +82,7 @@ async fn a_dropped_snapshot_leaves_nothing_and_its_label_is_free() {
 }
 
 #[tokio::test]
-async fn it_may_die_before_any_call_and_dropping_again_ends_it() {
+async fn a_drop_that_crashes_at_any_call_is_completed_by_a_retry() {
     for at in 1.. {
         let (store, repository) = empty().await;
         let info = complete(&repository).await;
@@ -121,7 +121,7 @@ async fn it_may_die_before_any_call_and_dropping_again_ends_it() {
 }
 
 #[tokio::test]
-async fn two_that_drop_a_snapshot_at_once_leave_nothing() {
+async fn concurrent_drops_of_a_snapshot_leave_nothing() {
     for at in 1.. {
         let (store, repository) = empty().await;
         complete(&repository).await;
@@ -154,7 +154,7 @@ async fn two_that_drop_a_snapshot_at_once_leave_nothing() {
 }
 
 #[tokio::test]
-async fn packs_that_another_snapshot_names_stay_and_the_rest_of_the_folder_goes() {
+async fn a_drop_keeps_shared_packs_and_deletes_the_rest_of_the_folder() {
     // Test a writer that records `shared_prefixes`, and one that does not know the field.
     for says in [true, false] {
         let (store, repository) = empty().await;
@@ -183,7 +183,7 @@ async fn when_another_snapshot_cannot_be_read_nothing_is_removed() {
 }
 
 #[tokio::test]
-async fn damaged_infos_do_not_hold_each_other_up_and_keep_the_packs_of_their_parts() {
+async fn damaged_infos_do_not_block_each_other_and_protect_their_referenced_packs() {
     let (store, repository) = empty().await;
     let info = complete(&repository).await;
     let other = sharing(&repository, &info, None).await;
@@ -209,7 +209,7 @@ async fn a_damaged_snapshot_can_be_dropped() {
 }
 
 #[tokio::test]
-async fn a_job_that_began_meanwhile_keeps_the_snapshot_whole() {
+async fn a_job_started_during_a_drop_keeps_the_snapshot_intact() {
     let (store, repository) = empty().await;
     complete(&repository).await;
     let before = paths(&*store).await;
@@ -221,7 +221,7 @@ async fn a_job_that_began_meanwhile_keeps_the_snapshot_whole() {
 }
 
 #[tokio::test]
-async fn what_a_running_backup_wrote_is_left_alone_until_no_job_can_run_any_more() {
+async fn an_uncommitted_backup_is_kept_until_its_job_must_have_ended() {
     let (store, repository) = empty().await;
     let dir = tempfile::tempdir().unwrap();
     sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;

@@ -56,7 +56,7 @@ async fn creating_leaves_one_object_and_a_second_cluster_attaches() {
 }
 
 #[tokio::test]
-async fn what_no_restore_would_read_is_not_written() {
+async fn an_info_too_large_to_restore_is_not_written() {
     let (store, repository) = repository().await;
     let dir = tempfile::tempdir().unwrap();
     let mut info = sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
@@ -93,7 +93,7 @@ async fn a_pack_that_is_gone_or_has_another_size_is_reported_as_missing() {
 }
 
 #[tokio::test]
-async fn what_the_storage_misses_is_not_taken_for_a_missing_file() {
+async fn storage_not_found_errors_are_not_mistaken_for_a_missing_source_file() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     std::fs::write(&path, "bytes").unwrap();
@@ -114,7 +114,7 @@ async fn what_the_storage_misses_is_not_taken_for_a_missing_file() {
 }
 
 #[tokio::test]
-async fn an_error_says_whether_the_storage_failed_or_what_was_to_be_written() {
+async fn write_errors_distinguish_storage_failures_from_source_failures() {
     let put = async |body: ByteStream, storage: Option<Error>| {
         let faulty = Faulty::new(Arc::new(MemoryStore::new()), move |call| {
             storage.clone().filter(|_| call.operation == "put" && call.path.contains("/__manifest_"))
@@ -200,7 +200,7 @@ async fn an_info_is_refused_when_a_part_is_missing_or_the_label_is_taken() {
 }
 
 #[tokio::test]
-async fn of_two_clusters_that_commit_one_label_at_once_at_most_one_stays() {
+async fn at_most_one_concurrent_commit_of_a_label_survives() {
     let (store, repository) = repository().await;
     let dir = tempfile::tempdir().unwrap();
     let mine = sample::write_all_but_info(&repository, dir.path(), sample::pack_id()).await;
@@ -228,7 +228,7 @@ async fn of_two_clusters_that_commit_one_label_at_once_at_most_one_stays() {
 }
 
 #[tokio::test]
-async fn a_cancelled_job_leaves_nothing_and_takes_nothing_of_others() {
+async fn a_cancelled_job_deletes_all_its_own_objects_and_no_others() {
     let (store, repository) = repository().await;
     let kept = complete(&repository).await;
     let before = paths(&*store).await;
@@ -267,7 +267,7 @@ async fn a_cancelled_job_leaves_what_another_cluster_is_still_writing() {
 }
 
 #[tokio::test]
-async fn every_flipped_bit_and_every_cut_of_any_object_is_seen() {
+async fn every_bit_flip_and_truncation_of_any_object_is_detected() {
     let (store, repository) = repository().await;
     complete(&repository).await;
     for path in paths(&*store).await {
@@ -292,7 +292,7 @@ async fn whole(store: Arc<dyn Store>) -> coffer_stdx::Result<()> {
 }
 
 #[tokio::test]
-async fn strange_objects_are_passed_over() {
+async fn unknown_objects_are_ignored() {
     let (store, repository) = repository().await;
     complete(&repository).await;
     for path in ["__coffer_repository_r/README", "__coffer_repository_r/__ss_nightly-1/notes.txt", "elsewhere/__ss_x/y"]

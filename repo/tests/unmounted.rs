@@ -50,7 +50,7 @@ async fn flickering(dir: &Path, store: Arc<dyn Store>, away: Range<u64>, writabl
 }
 
 #[tokio::test]
-async fn a_commit_is_there_or_is_repeated() {
+async fn a_commit_is_durable_or_succeeds_on_retry() {
     for from in 2..CALLS / 2 {
         for (length, writable) in [(1, true), (2, true), (3, true), (CALLS, true), (CALLS, false)] {
             let dir = tempfile::tempdir().unwrap();
@@ -77,7 +77,7 @@ async fn nothing_is_written_to_the_bare_mount_point() {
 }
 
 #[tokio::test]
-async fn a_removal_that_left_something_says_so() {
+async fn an_incomplete_removal_returns_an_error() {
     for from in 2..=CALLS {
         let dir = tempfile::tempdir().unwrap();
         let (store, repository, info) = prepared(dir.path()).await;

@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_choose_rows_with_three_values() {
+    fn conditions_use_three_valued_logic() {
         use ScanOperator::*;
         for (operator, expected) in [
             (Equal, &[3][..]),
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_without_such_rows_are_passed_over() {
+    fn statistics_skip_parts_that_cannot_match() {
         use ScanOperator::*;
         let may = |wanted: ScanCondition, extent: (i128, i128)| {
             let condition = Condition::new(&wanted, &schema()).unwrap();

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_with_equal_keys_become_one_where_the_schema_says_so() {
+    fn equal_keys_are_merged_according_to_the_key_model() {
         let dir = tempfile::tempdir().unwrap();
         let schema = Schema { model: coffer_table::Model::Unique, ..schema() };
         let written = write_file(dir.path(), &schema, &[batch(&[5, 4]), batch(&[4, 1])]).unwrap();

@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_appended_comes_after_what_is_there() {
+    fn appends_follow_the_existing_content() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         append_durably(&path, b"one").unwrap();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_full_disk_bytes_go_where_the_old_ones_are() {
+    fn a_full_disk_falls_back_to_overwriting_in_place() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("meta");
         // Point the temporary file at /dev/full to simulate a full disk.
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_in_force_only_after_commit() {
+    fn a_batch_is_visible_only_after_commit() {
         let dir = tempfile::tempdir().unwrap();
         let (a, b) = (dir.path().join("a"), dir.path().join("b"));
         let mut batch = Batch::new();

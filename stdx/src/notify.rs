@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_arrive_and_nobody_is_no_error() {
+    fn notifications_arrive_and_a_missing_listener_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("notify");
         let listener = UnixDatagram::bind(&path).unwrap();

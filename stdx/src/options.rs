@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn every_option_has_its_value_now_and_its_comment() {
+    fn every_option_is_listed_with_its_current_value_and_comment() {
         let config = config();
         change(&config, &changes(&[("rate", " 9 "), ("open", "TRUE"), ("log.rate", "slower")])).unwrap();
         let found = list(&config).unwrap();
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_said_and_nothing_changes() {
+    fn invalid_changes_are_reported_and_change_nothing() {
         let config = config();
         for (wanted, says) in [
             (("rate", "many"), "'many' is not a number"),
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_come_from_files_and_go_back() {
+    fn text_options_round_trip_through_toml() {
         #[derive(Serialize, Deserialize)]
         struct One {
             text: Text,

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_try_is_begun_that_would_end_too_late() {
+    async fn no_attempt_starts_that_would_miss_the_deadline() {
         let patient = Policy { attempts: 100, first_ms: 1, max_ms: 1 };
         for (limit, tries) in [(Duration::ZERO, 1), (Duration::MAX, 100)] {
             let count = AtomicU32::new(0);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_runs_out_of_time_hears_what_the_tries_met() {
+    async fn a_timeout_returns_the_last_retried_error() {
         const LIMIT: Duration = Duration::from_millis(50);
         let late = || Error::timeout("late");
         let hopeless = Policy { attempts: u32::MAX, first_ms: 1, max_ms: 1 };
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_that_is_carried_leaves_its_trace() {
+    async fn errors_of_carried_tasks_reach_the_timeout() {
         assert!(!is_awaited());
         let work = async {
             let noted = tokio::spawn(carried(async {

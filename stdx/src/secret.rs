@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_are_found_in_urls_whatever_their_passwords_hold() {
+    fn logins_are_found_in_urls_with_any_password_characters() {
         for (url, login) in [
             ("s3://AK:a/b+c@bucket/p", Some("AK:a/b+c")),
             ("hdfs://u:1234@host:8020/a", Some("u:1234")),

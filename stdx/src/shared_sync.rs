@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn those_who_ask_while_one_runs_share_the_next() {
+    fn callers_during_a_sync_share_the_next_one() {
         let (syncs, outcomes) = behind_one(8, || Ok(()), || Ok(()));
         assert_eq!(syncs, 1);
         assert!(outcomes.iter().all(Result::is_ok));
     }
 
     #[test]
-    fn an_error_and_a_panic_are_for_all_whom_the_sync_was_for() {
+    fn errors_and_panics_reach_all_waiters() {
         for outcome in [(|| Err(Error::unavailable("disk"))) as fn() -> Result<()>, || panic!("disk")] {
             let (syncs, outcomes) = behind_one(4, || Ok(()), outcome);
             assert_eq!((syncs, outcomes.iter().filter(|one| one.is_err()).count()), (1, 4));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn one_after_the_other_each_syncs() {
+    fn sequential_callers_each_sync() {
         let (shared, count) = (SharedSync::default(), AtomicUsize::new(0));
         for _ in 0..3 {
             let sync = || {

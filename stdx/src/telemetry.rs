@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_that_is_none_is_refused() {
+    fn an_invalid_level_is_rejected() {
         let at = |level: &str| LogConfig { level: Text::new(level), ..LogConfig::default() };
         assert_eq!(at("info,coffer_be=debug").check(), Ok(()));
         assert!(at("coffer_be=loud").check().unwrap_err().message().contains("'log.level' = 'coffer_be=loud'"));
@@ -181,14 +181,14 @@ mod tests {
     }
 
     #[test]
-    fn the_journal_learns_how_bad_a_line_is() {
+    fn journal_lines_carry_their_priority() {
         let mut out = Lines(Vec::new(), priority(Level::ERROR));
         out.write_all(b"broken\n").unwrap();
         assert_eq!(out.0, b"<3>broken\n");
     }
 
     #[test]
-    fn bytes_of_users_stay_within_their_line() {
+    fn control_characters_cannot_break_a_log_line() {
         let mut out = Lines(Vec::new(), "");
         for event in ["plain \u{fc}\ttext\n", "'\0\u{1b}[1m' is\nnot a value\r\n"] {
             out.write_all(event.as_bytes()).unwrap();

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_small_body_is_read_whole_and_of_a_larger_one_nothing_is_lost() {
+    async fn small_bodies_are_buffered_and_larger_ones_lose_no_bytes() {
         let parts = |parts: &'static [&'static str]| stream::iter(parts).map(|part| Ok(Bytes::from(*part))).boxed();
         for (chunks, wanted) in [(&["12345"][..], "12345"), (&["1", "", "2345"], "12345"), (&[], "")] {
             assert!(matches!(whole(parts(chunks), 5).await.unwrap(), Whole::All(all) if all == wanted), "{chunks:?}");

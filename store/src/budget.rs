@@ -64,7 +64,7 @@ mod tests {
     use futures::FutureExt;
 
     #[tokio::test]
-    async fn what_is_taken_must_come_back_before_others_get_it() {
+    async fn reserved_bytes_are_unavailable_until_released() {
         let budget = Budget::new(10 << 10);
         let first = budget.take(8 << 10).await;
         assert_eq!((budget.used(), budget.total()), (8 << 10, 10 << 10));

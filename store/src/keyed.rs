@@ -25,14 +25,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_key_comes_out_again_and_leaves_no_trace() {
+    fn split_returns_the_key_and_the_original_spec() {
         let plain = StorageSpec { location: "s3://b/p".to_owned(), ..StorageSpec::default() };
         assert_eq!(split(&plain), (plain.clone(), None));
         assert_eq!(split(&attach(plain.clone(), b"key")), (plain, Some(Bytes::from("key"))));
     }
 
     #[tokio::test]
-    async fn a_description_with_a_key_opens_no_store() {
+    async fn a_spec_with_a_key_cannot_be_opened() {
         for brokers in [Vec::new(), vec!["127.0.0.1:1".to_owned()]] {
             let spec = attach(StorageSpec { location: "/r".to_owned(), brokers, ..StorageSpec::default() }, b"key");
             let error = crate::open(&spec, &crate::LocalAccess::default()).unwrap_err();

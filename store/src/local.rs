@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_directory_that_does_not_answer_is_named_after_a_while() {
+    async fn an_unresponsive_directory_times_out_and_is_named() {
         let dir = tempfile::tempdir().unwrap();
         let pipe = dir.path().join("a");
         // Opening a FIFO without a writer blocks, like a call on a dead network mount.
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_but_objects_stays_behind() {
+    async fn only_objects_remain_on_disk() {
         let dir = tempfile::tempdir().unwrap();
         let store = LocalStore::open(dir.path(), &access(dir.path())).unwrap();
         let count = || walk_all(dir.path()).len();
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn temporary_files_of_a_crash_are_not_listed_and_go_in_the_end() {
+    async fn abandoned_temporary_files_are_hidden_and_eventually_removed() {
         let dir = tempfile::tempdir().unwrap();
         let store = LocalStore::open(dir.path(), &access(dir.path())).unwrap();
         let (old, new) = (dir.path().join("d/.coffer-tmp-1"), dir.path().join("d/.coffer-tmp-2"));
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_dead_writer_left_goes_at_once_and_never_that_of_a_living_one() {
+    async fn temporary_files_of_dead_writers_are_removed_and_live_ones_kept() {
         let dir = tempfile::tempdir().unwrap();
         let store = LocalStore::open(dir.path(), &access(dir.path())).unwrap();
         let leave = |folder: &str, name: &str| {

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_opened_says_why() {
+    fn open_errors_state_the_reason() {
         let dir = tempfile::tempdir().unwrap();
         let access = LocalAccess { roots: vec![dir.path().to_owned()], ..LocalAccess::default() };
         let inside = format!("file://{}/r", dir.path().display());

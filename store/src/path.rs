@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn joining_at_the_location_adds_no_slash() {
+    fn joining_to_an_empty_prefix_adds_no_slash() {
         assert_eq!(join("", "a"), "a");
         assert_eq!(join("a", "b/c"), "a/b/c");
     }

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_standing_still_ends_the_wait() {
+    async fn the_timer_fires_only_on_a_stall() {
         const LIMIT: Duration = Duration::from_millis(400);
         let pulse = Pulse::new();
         let begun = Instant::now();

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_feels_a_new_limit() {
+    async fn a_new_limit_applies_to_waiting_streams() {
         let rate = Arc::new(Rate::default());
         rate.take(1 << 30).await;
         rate.set(1);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_version_holds() {
+    fn the_higher_version_wins() {
         let limits = Limits::default();
         let limit = |version, upload| RateLimit {
             key: "c/1".to_owned(),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_in_use_for_a_while_after_the_last_bytes_and_a_new_one_is_no_use() {
+    fn only_recent_traffic_marks_a_limit_as_in_use() {
         let now = Instant::now();
         let mut meter = Meter::new(now);
         meter.set(now, 1_000);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn limits_in_use_are_told_by_direction() {
+    async fn limits_in_use_are_reported_per_direction() {
         let limits = Limits::default();
         let limit = |key: &str| RateLimit { key: key.to_owned(), upload_bytes_per_second: 1, ..RateLimit::default() };
         let pair = limits.learn(&limit("a"));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_that_nobody_uses_make_room() {
+    fn unused_keys_are_evicted() {
         let limits = Limits::default();
         let held = limits.learn(&RateLimit { key: "held".to_owned(), version: 1, ..RateLimit::default() });
         for key in 0..MAX_KEYS {

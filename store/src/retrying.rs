@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn transient_failures_of_reads_pass_unseen_and_writes_fail_at_once() {
+    async fn transient_read_failures_are_retried_and_writes_are_not() {
         let retrying = store(|call| (call.number % 2 == 1).then(|| Error::unavailable("down"))).await;
         assert_eq!(retrying.stat("a").await.unwrap().bytes, 10);
         assert_eq!(read_all(&retrying, "a", 10).await.unwrap(), "0123456789");
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn those_who_failed_together_do_not_come_back_together() {
+    async fn concurrent_retries_are_jittered() {
         const PAUSE_MS: u64 = 600;
         let policy = Policy { attempts: 2, first_ms: PAUSE_MS, max_ms: PAUSE_MS };
         let waits = (0..16).map(|_| async move {
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_taken_up_where_it_broke() {
+    async fn an_interrupted_body_resumes_at_the_failed_offset() {
         let whole = store(|_| None).await;
         let broken = stream::iter([Ok(bytes::Bytes::from("345")), Err(Error::unavailable("reset"))]).boxed();
         let reading =

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_dead_mount_is_told_and_other_mounts_have_their_threads() {
+    async fn a_dead_mount_times_out_and_does_not_starve_other_mounts() {
         let pool = Pool::new(5, 2);
         let threads = |location: &str| pool.threads(Path::new(location)).within(SOON);
         let works = async |location: &str| pool.threads(Path::new(location)).run(|| Ok(())).await;
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_kept_ends_in_a_thread_and_holds_up_nobody() {
+    async fn wrapped_values_are_dropped_on_a_blocking_thread() {
         let pool = Pool::new(1, 1);
         let threads = pool.threads(Path::new("/dead")).within(SOON);
         let (tell, told) = mpsc::channel();

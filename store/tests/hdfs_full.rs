@@ -47,8 +47,8 @@ async fn refusal(store: &dyn Store) -> Error {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[allow(clippy::print_stdout, reason = "the sentence is for people")]
-async fn a_disk_that_fills_up_is_named_and_nothing_of_the_object_is_seen() -> Result<()> {
-    let test = "store hdfs_full::a_disk_that_fills_up_is_named_and_nothing_of_the_object_is_seen";
+async fn a_full_disk_is_reported_and_leaves_no_partial_object() -> Result<()> {
+    let test = "store hdfs_full::a_full_disk_is_reported_and_leaves_no_partial_object";
     let dir = tempfile::tempdir()?;
     let Some(_disk) = SmallDisk::mount(&dir.path().join("data/dn1")) else {
         testing::skip(test, "this user may not mount a small file system");

@@ -58,7 +58,7 @@ async fn take(connection: &mut TcpStream, mut bytes: usize, pause: Duration) -> 
 const STORED: &[u8] = b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
 
 #[tokio::test]
-async fn a_slow_line_is_no_fault() -> Result<()> {
+async fn a_slow_link_does_not_time_out() -> Result<()> {
     let (listener, store) = store()?;
     let served = tokio::spawn(async move {
         let (mut connection, _) = listener.accept().await?;
@@ -76,7 +76,7 @@ async fn a_slow_line_is_no_fault() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_line_that_falls_silent_in_a_write_is_left_for_another() -> Result<()> {
+async fn a_stalled_write_is_retried_on_a_new_connection() -> Result<()> {
     for bytes in [1, 100_000, BODY] {
         let (listener, store) = store()?;
         let served = tokio::spawn(async move {
@@ -98,7 +98,7 @@ async fn a_line_that_falls_silent_in_a_write_is_left_for_another() -> Result<()>
 }
 
 #[tokio::test]
-async fn a_line_that_falls_silent_in_a_read_is_left_for_another() -> Result<()> {
+async fn a_stalled_read_resumes_on_a_new_connection() -> Result<()> {
     let (listener, store) = store()?;
     let served = tokio::spawn(async move {
         let (mut silent, _) = listener.accept().await?;
@@ -116,7 +116,7 @@ async fn a_line_that_falls_silent_in_a_read_is_left_for_another() -> Result<()> 
 }
 
 #[tokio::test]
-async fn an_object_that_never_moves_is_given_up_with_the_cause() -> Result<()> {
+async fn a_permanently_stalled_transfer_fails_with_the_cause() -> Result<()> {
     let (listener, store) = store()?;
     let error = store.put("a", from_bytes("x"), PutOptions::default()).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Timeout, "{error}");

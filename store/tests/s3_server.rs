@@ -136,8 +136,8 @@ async fn metadata_service(key: String, secret: String) -> Result<String> {
 }
 
 #[tokio::test]
-async fn keys_come_from_the_role_of_the_machine() -> Result<()> {
-    if testing::server("COFFER_TEST_S3", "s3_server::keys_come_from_the_role_of_the_machine").is_none() {
+async fn keys_come_from_the_instance_role() -> Result<()> {
+    if testing::server("COFFER_TEST_S3", "s3_server::keys_come_from_the_instance_role").is_none() {
         return Ok(());
     }
     // The test server does not support session tokens, so the mock returns an empty one.
@@ -231,8 +231,8 @@ async fn abandoned_uploads_are_swept_and_others_left() -> Result<()> {
 }
 
 #[tokio::test]
-async fn what_is_too_large_to_copy_at_once_is_renamed_too() -> Result<()> {
-    let test = "s3_server::what_is_too_large_to_copy_at_once_is_renamed_too";
+async fn objects_above_the_copy_limit_can_be_renamed() -> Result<()> {
+    let test = "s3_server::objects_above_the_copy_limit_can_be_renamed";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let spec = spec(&endpoint, true, &uuid::Uuid::new_v4().to_string());
     let scale = Scale { largest_copy: 5 << 20, ..Scale::default() };
@@ -246,8 +246,8 @@ async fn what_is_too_large_to_copy_at_once_is_renamed_too() -> Result<()> {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_told_by_the_real_server_too() -> Result<()> {
-    let test = "s3_server::what_is_wrong_is_told_by_the_real_server_too";
+async fn errors_from_the_real_server_name_the_cause() -> Result<()> {
+    let test = "s3_server::errors_from_the_real_server_name_the_cause";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let keys = spec(&endpoint, true, "p");
     let with = |name: &str, value: &str| {
@@ -275,8 +275,8 @@ async fn what_is_wrong_is_told_by_the_real_server_too() -> Result<()> {
 /// Scaled 1:1024, with 8 KiB parts instead of 8 MiB and an object just over 5 MiB. After 640 minimum-size parts (5 GiB
 /// at full scale) the part size doubles.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_object_of_the_class_of_5_gib_goes_by_its_hundreds_of_parts() -> Result<()> {
-    let test = "s3_server::an_object_of_the_class_of_5_gib_goes_by_its_hundreds_of_parts";
+async fn a_scaled_down_5_gib_object_is_uploaded_in_hundreds_of_parts() -> Result<()> {
+    let test = "s3_server::a_scaled_down_5_gib_object_is_uploaded_in_hundreds_of_parts";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let spec = spec(&endpoint, true, &uuid::Uuid::new_v4().to_string());
     let scale = Scale { smallest_part: 8 << 10, ..Scale::default() };
@@ -286,8 +286,8 @@ async fn an_object_of_the_class_of_5_gib_goes_by_its_hundreds_of_parts() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_falls_silent_holds_nothing_up() -> Result<()> {
-    let test = "s3_server::a_connection_that_falls_silent_holds_nothing_up";
+async fn a_stalled_connection_does_not_hang_the_store() -> Result<()> {
+    let test = "s3_server::a_stalled_connection_does_not_hang_the_store";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let wire = Arc::new(Wire::to(endpoint.trim_start_matches("http://")).await?);
     let spec = spec(&format!("http://{}", wire.address()), true, &uuid::Uuid::new_v4().to_string());
@@ -299,8 +299,8 @@ async fn a_connection_that_falls_silent_holds_nothing_up() -> Result<()> {
 
 /// Uses a bucket with a 1 MiB quota.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bucket_that_is_full_says_so_and_shows_nothing_of_the_object() -> Result<()> {
-    let test = "s3_server::a_bucket_that_is_full_says_so_and_shows_nothing_of_the_object";
+async fn a_full_bucket_is_reported_and_leaves_no_partial_object() -> Result<()> {
+    let test = "s3_server::a_full_bucket_is_reported_and_leaves_no_partial_object";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let prefix = uuid::Uuid::new_v4();
     let spec =
@@ -327,8 +327,8 @@ async fn a_bucket_that_is_full_says_so_and_shows_nothing_of_the_object() -> Resu
 
 /// Uses the checksum settings of AWS, which the tests cannot reach.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_object_goes_with_checksums() -> Result<()> {
-    let test = "s3_server::a_large_object_goes_with_checksums";
+async fn a_large_object_is_uploaded_with_checksums() -> Result<()> {
+    let test = "s3_server::a_large_object_is_uploaded_with_checksums";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let mut spec = spec(&endpoint, true, &uuid::Uuid::new_v4().to_string());
     spec.properties.insert("s3.checksums".to_owned(), "always".to_owned());
@@ -336,8 +336,8 @@ async fn a_large_object_goes_with_checksums() -> Result<()> {
 }
 
 #[tokio::test]
-async fn bos_is_spoken_to_by_its_own_names() -> Result<()> {
-    let test = "s3_server::bos_is_spoken_to_by_its_own_names";
+async fn bos_works_with_its_own_property_names() -> Result<()> {
+    let test = "s3_server::bos_works_with_its_own_property_names";
     let Some(endpoint) = testing::server("COFFER_TEST_S3", test) else { return Ok(()) };
     let properties = [
         ("bos_endpoint", endpoint),

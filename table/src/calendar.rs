@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_date_is_refused() {
+    fn invalid_dates_are_rejected() {
         for text in ["", "2024", "2024-13-01", "2023-02-29", "2024-01-32", "2024-01/02", "2024-01-01x", "abcd-01-01"] {
             assert_eq!(parse_date(text.as_bytes()), None, "{text}");
         }
@@ -206,7 +206,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..30)) {
+        fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..30)) {
             let _ = parse_datetime(&bytes, 3);
         }
     }

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn every_comparison_takes_what_it_says() {
+    fn every_comparison_matches_the_right_rows() {
         use Comparison::*;
         let some = |keys: &[i32]| keys.iter().map(|key| Some(*key)).collect::<Vec<_>>();
         for (comparison, values, gone) in [
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_between_those_of_a_column_is_none_of_them() {
+    fn unrepresentable_literals_are_compared_exactly() {
         use Comparison::*;
         let decimal = ColumnType::Decimal { precision: 8, scale: 2 };
         for (kind, rows, value, expected) in [

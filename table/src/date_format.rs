@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn every_letter_means_what_it_means_in_mysql() {
+    fn specifiers_match_mysql() {
         let time = "2009-10-04 22:23:00.000017";
         for (format, expected) in [
             ("%W %M %Y", "Sunday October 2009"),
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_are_read_in_the_form_they_are_said_to_have() {
+    fn text_is_parsed_by_its_format() {
         for (text, form, expected) in [
             ("31/12/2024", "%d/%m/%Y", "2024-12-31 00:00:00.000000"),
             ("20240102 030405", "%Y%m%d %H%i%s", "2024-01-02 03:04:05.000000"),
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_beyond_the_calendar_has_no_text() {
+    fn an_out_of_range_time_is_not_formatted() {
         assert!(Moment::of(i64::MAX).is_none() && Moment::of(i64::MIN).is_none());
     }
 }

@@ -133,7 +133,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_suffix_panics(suffix in "[-+ 0-9:ZUTC/\\[\\]é]{0,12}") {
+        fn arbitrary_suffixes_do_not_panic(suffix in "[-+ 0-9:ZUTC/\\[\\]é]{0,12}") {
             let _ = in_zone(&format!("2024-01-05 10:20:30{suffix}"), "UTC");
         }
     }

@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_a_random_table_go_in_turn() {
+    fn rows_of_a_random_table_are_routed_round_robin() {
         let layout =
             Layout { partition_columns: vec![], bucket_columns: vec![], partitions: vec![partition(1, None, &[5, 6])] };
         let mut router = Router::new(&schema(), &layout).unwrap();

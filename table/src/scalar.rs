@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_prints_in_the_form_operators_know() {
+    fn a_range_prints_in_show_partitions_format() {
         let range =
             KeyRange::new(vec![Bound::Min], vec![Bound::Value(Scalar::parse(ColumnType::Date, "2024-02-01").unwrap())]);
         assert_eq!(

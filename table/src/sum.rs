@@ -95,7 +95,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn sums_begin_anew_at_the_other_end() {
+    fn sums_wrap_around_on_overflow() {
         assert_eq!(add_digits(99, 1, 2), -99);
         assert_eq!(add_digits(-99, -1, 2), 99);
         assert_eq!(add_digits(99, 99, 2), -1);
@@ -109,7 +109,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_order_gives_the_same(mut values in proptest::collection::vec(-999_i128..=999, 1..9), seed in any::<usize>()) {
+        fn sums_are_independent_of_order(mut values in proptest::collection::vec(-999_i128..=999, 1..9), seed in any::<usize>()) {
             let sum = |values: &[i128]| values.iter().copied().reduce(|a, b| add_digits(a, b, 3));
             let all = sum(&values);
             let middle = seed % values.len();

@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn invalid_values_are_rejected() {
         let cases = [
             (ColumnType::Boolean, "2", Misfit::Value),
             (ColumnType::TinyInt, "128", Misfit::Value),
@@ -582,7 +582,7 @@ mod tests {
         }
 
         #[test]
-        fn no_decimal_text_panics(text in "[+-]?[0-9.e-]{0,45}") {
+        fn arbitrary_decimal_text_does_not_panic(text in "[+-]?[0-9.e-]{0,45}") {
             let _ = parse_decimal(text.as_bytes(), 38, 10);
         }
     }

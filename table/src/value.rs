@@ -42,7 +42,7 @@ mod tests {
     use ColumnType::{Char, Date, DateTime, Decimal, Double, Float, Int, LargeInt, String};
 
     #[test]
-    fn what_a_column_keeps_is_the_same_value_in_a_wider_one() {
+    fn kept_text_parses_to_the_same_value_in_a_wider_type() {
         let decimal = |precision, scale| Decimal { precision, scale };
         for (kind, text, kept, wider) in [
             (decimal(5, 1), "1.25", "1.3", decimal(9, 4)),

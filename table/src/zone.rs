@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clocks_of_zones() {
+    fn conversions_between_utc_and_local_time() {
         let summer = 1_720_000_000_000_001;
         for (name, hours) in [("UTC", 0), ("system", 0), ("+00:00", 0), ("-03:30", -7), ("Europe/Berlin", 4)] {
             let local = to_local(summer, zone(name).unwrap()).unwrap();

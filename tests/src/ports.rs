@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hdfs_of_the_tests_takes_the_same_blocks() {
+    fn the_hdfs_script_uses_the_same_port_blocks() {
         let script = std::fs::read_to_string(crate::crate_dir().join("servers/hdfs")).unwrap();
         let line = format!("FIRST, END, BLOCK = {FIRST}, {END}, {BLOCK}\n");
         assert!(script.contains(&line), "tests/servers/hdfs must say: {line}");

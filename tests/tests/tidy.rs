@@ -317,7 +317,7 @@ fn licence_expressions_are_understood() {
 }
 
 #[test]
-fn every_file_tells_its_story_and_is_short() {
+fn every_file_has_a_header_and_is_short() {
     let mut faults = Vec::new();
     for path in sources() {
         let text = read(&root().join(&path));

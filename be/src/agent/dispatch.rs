@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_disk_that_hangs_keeps_no_task_from_its_end() {
+    async fn a_hung_disk_probe_does_not_block_task_completion() {
         let dir = tempfile::tempdir().unwrap();
         let (root, aside) = (dir.path().join("a"), dir.path().join("aside"));
         let store = context(std::slice::from_ref(&root)).store;
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_task_that_met_a_failing_disk_may_be_tried_again() {
+    async fn a_task_that_hit_a_failing_disk_is_retryable() {
         let dir = tempfile::tempdir().unwrap();
         let roots = ["a", "b"].map(|name| dir.path().join(name));
         let ctx = context(&roots);

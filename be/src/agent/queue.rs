@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_success_is_given_again_and_a_failure_runs_again() {
+    async fn a_success_is_resent_and_a_failure_runs_again() {
         let dir = tempfile::tempdir().unwrap();
         let queue = queue(dir.path());
         queue.accept(task("drop/1/0", 2, drop_nothing()));
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_release_waits_for_the_end_of_what_works_for_its_job() {
+    async fn a_release_waits_for_its_jobs_other_tasks_to_end() {
         let dir = tempfile::tempdir().unwrap();
         let queue = queue(dir.path());
         // Hold all of the lane's permits, so that the snapshot tasks wait and only a cancel can end them.

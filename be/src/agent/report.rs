@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_has_one_beginning_and_one_end() {
+    fn a_report_has_exactly_one_first_and_one_last_part() {
         let stats = |count: usize| vec![v1::TabletStat::default(); count];
         let marks = |count| -> Vec<(usize, bool, bool)> {
             in_parts(stats(count)).iter().map(|part| (part.tablets.len(), part.first, part.last)).collect()

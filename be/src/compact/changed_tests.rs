@@ -70,7 +70,7 @@ fn files(tablet: &Arc<Tablet>, store: &Arc<TabletStore>) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn files_of_any_age_are_read_under_the_columns_of_now() {
+fn files_of_any_age_are_read_with_the_current_schema() {
     let dir = tempfile::tempdir().unwrap();
     let compaction = compaction(dir.path());
     let store = &compaction.store;

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neither_line_holds_up_the_other() {
+    fn neither_queue_blocks_the_other() {
         let mut lines = Lines::default();
         for tablet in [1, 2, 3, 1] {
             lines.add(tablet, Size::Small);

@@ -169,7 +169,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn a_tablet_holds_what_the_model_says_whatever_is_merged_when(
+    fn a_tablet_matches_the_model_under_any_merge_order(
         model in prop_oneof![Just(Model::Duplicate), Just(Model::Aggregate), Just(Model::Unique), Just(Model::Primary)],
         steps in proptest::collection::vec(step(), 20..70),
     ) {

@@ -331,7 +331,7 @@ mod tests {
         }
 
         #[test]
-        fn few_rowsets_stay_and_bytes_are_written_a_few_times(sizes in proptest::collection::vec(0_u64..3_000_000, 1..150)) {
+        fn rowset_count_and_write_amplification_stay_low(sizes in proptest::collection::vec(0_u64..3_000_000, 1..150)) {
             let empty = TabletMeta::empty(7, 1, 2, schema());
             let (mut meta, mut written) = (empty, 0);
             for bytes in &sizes {

@@ -127,7 +127,7 @@ fn versions_that_were_merged_are_read_until_the_grace_is_over() {
 }
 
 #[test]
-fn a_scan_goes_on_at_a_replica_that_was_merged_differently() {
+fn a_scan_resumes_on_a_replica_that_was_merged_differently() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let replicas = dirs.each_ref().map(|dir| compaction(dir.path()));
     for replica in &replicas {
@@ -150,7 +150,7 @@ fn a_scan_goes_on_at_a_replica_that_was_merged_differently() {
 }
 
 #[test]
-fn what_a_crash_leaves_is_removed_or_in_force() {
+fn a_restart_cleans_up_an_interrupted_merge() {
     let dir = tempfile::tempdir().unwrap();
     let first = compaction(dir.path());
     loads(&first.store, &of(Model::Unique), 2..=9);
@@ -255,7 +255,7 @@ fn noise(seed: u64, rows: usize) -> RecordBatch {
 }
 
 #[tokio::test]
-async fn a_large_merge_that_takes_long_holds_up_no_small_one() {
+async fn a_slow_large_merge_does_not_block_small_ones() {
     const LARGE: u64 = 4;
     let dir = tempfile::tempdir().unwrap();
     let mut compaction = compaction(dir.path());

@@ -119,7 +119,7 @@ mod tests {
     use coffer_table::ColumnType;
 
     #[test]
-    fn a_batch_survives_the_wire_and_a_foreign_one_is_refused() {
+    fn batches_round_trip_and_other_schemas_are_rejected() {
         let rows = batch(&[1, 2, 3]).slice(1, 2);
         let message = encode(&rows).unwrap();
         assert_eq!(decode(&message, &schema().arrow()).unwrap(), [rows]);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn large_batches_are_cut_and_keep_their_rows() {
+    fn large_batches_are_split_without_losing_rows() {
         let ids: Vec<i32> = (0..600_000).collect();
         let whole = batch(&ids);
         let parts = cut(whole.clone());

@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_backend_that_takes_no_more_rows_holds_up_no_load_while_a_majority_does() {
+    async fn a_stalled_backend_does_not_block_a_load_with_a_majority() {
         let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
         // The coordinator has no memory budget, so it sends rows immediately.
         let (own, one, two) = (deps(dirs[0].path(), 1), deps(dirs[1].path(), 64 << 20), deps(dirs[2].path(), 64 << 20));
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_may_take_twice_as_long_as_the_others_and_is_kept_where_it_is_needed() {
+    fn a_slow_backend_gets_twice_the_time_and_is_kept_if_needed_for_a_majority() {
         let s = Duration::from_secs;
         assert_eq!((patience(s(0), s(0)), patience(s(60), s(30))), (LATE_ROWS, LATE_ROWS));
         assert_eq!((patience(s(60), s(32)), patience(s(60), s(40))), (LATE_ROWS - s(4), s(0)));
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_is_kept_to_the_partitions_it_names() {
+    fn a_load_is_restricted_to_the_named_partitions() {
         let named =
             |name: &str| coffer_table::LayoutPartition { id: 1, name: name.to_owned(), range: None, tablets: vec![1] };
         let all = Layout {

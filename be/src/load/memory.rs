@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_shrink_with_company() {
+    fn shares_shrink_as_holders_are_added() {
         let gauge = IntGauge::new("g", "g").unwrap();
         let memory = LoadMemory::new(100, gauge.clone());
         let mut first = memory.hold();

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_load_that_fails_leaves_nothing() {
+    async fn a_failed_load_leaves_no_files() {
         let dir = tempfile::tempdir().unwrap();
         let deps = deps(dir.path(), 1);
         let mut receiver = Receiver::begin(&deps, 100, Arc::new(schema())).unwrap();

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_go_on_when_reasons_are_enough() {
+    fn counting_continues_past_the_reason_limit() {
         let mut rejects = Rejects::default();
         (0..KEPT_REASONS + 5).for_each(|number| rejects.add(|| format!("r{number}")));
         assert_eq!((rejects.count(), rejects.first()), (KEPT_REASONS as u64 + 5, Some("r0")));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn old_logs_make_room() {
+    fn old_logs_are_evicted() {
         let logs = ErrorLogs::default();
         let first = logs.keep(("d", "t"), "one".to_owned());
         assert_eq!(logs.get(&first).map(|log| log.text).as_deref(), Some("one"));

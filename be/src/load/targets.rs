@@ -299,12 +299,12 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_load_that_is_broken_off_leaves_no_rows() {
+    async fn an_aborted_load_leaves_no_rows() {
         broken_off_loads(false).await;
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn nor_does_it_on_a_backend_that_is_older() {
+    async fn an_aborted_load_leaves_no_rows_on_an_older_backend() {
         broken_off_loads(true).await;
     }
 

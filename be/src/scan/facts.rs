@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn ends_of_files_tell_the_least_and_the_greatest() {
+    fn footers_provide_min_and_max() {
         let dir = tempfile::tempdir().unwrap();
         let store = TabletStore::open(&[dir.path().to_owned()]).unwrap();
         load(&store, (7, 2), &schema(), &[batch(&[5, 3])]);

@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_come_with_half_their_bytes_where_that_is_wanted() {
+    fn narrow_scans_return_64_bit_decimals() {
         let dir = tempfile::tempdir().unwrap();
         let store = TabletStore::open(&[dir.path().to_owned()]).unwrap();
         let decimal = |name: &str, precision| coffer_table::Column {
@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_here_is_told_apart() {
+    fn missing_data_errors_are_distinguished() {
         let dir = tempfile::tempdir().unwrap();
         let store = store(dir.path());
         let kind = |ticket: &v1::ScanTicket| rows(&store, ticket).unwrap_err().kind();
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn no_changed_bit_is_ever_served() {
+    fn corrupt_data_is_never_served() {
         let dir = tempfile::tempdir().unwrap();
         let first = store(dir.path());
         let tablet = first.tablet(7).unwrap();
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_does_not_fit_but_is_as_written_leaves_its_tablet_alone() {
+    fn an_intact_file_that_mismatches_the_schema_does_not_mark_its_tablet_bad() {
         let dir = tempfile::tempdir().unwrap();
         let store = store(dir.path());
         let tablet = store.tablet(7).unwrap();

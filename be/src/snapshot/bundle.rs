@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_tells_which_tablets_may_be_there() {
+    fn a_bundle_name_encodes_its_tablet_range() {
         let dir = tempfile::tempdir().unwrap();
         let Written { tmp, path } = Writer::new(dir.path(), &(7..=70), &RunId::new()).unwrap().finish().unwrap();
         assert_eq!(range(path.file_name().unwrap().to_str().unwrap()), Some(7..=70));

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_given_up_only_when_its_rows_are_in_the_other() {
+    fn a_copy_is_discarded_only_if_the_other_contains_its_rows() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Arc::new(Disk::open(&dir.path().into()).unwrap());
         let choice = |metas: &[&TabletMeta]| {

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_goes_away_or_turns_into_another_has_a_fault() {
+    fn a_removed_or_replaced_directory_has_a_fault() {
         let dir = tempfile::tempdir().unwrap();
         let (root, aside) = (dir.path().join("d"), dir.path().join("aside"));
         let disk = open(&root);
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_capacity_is_less_than_the_disk() {
+    fn a_configured_capacity_limits_the_space() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::open(&DataDir { capacity_bytes: Some(1_000_000), path: dir.path().to_owned() }).unwrap();
         assert_eq!(disk.space(), (1_000_000, 1_000_000));

@@ -181,7 +181,7 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     #[test]
-    fn directories_get_tablets_by_their_room() {
+    fn tablets_are_placed_in_proportion_to_free_space() {
         let mut counts = [0; 4];
         (0..10_000).for_each(|tablet| counts[choose(tablet, 10, &[1_000, 3_000, 10, 0]).unwrap()] += 1);
         assert!((2_490..2_510).contains(&counts[0]) && counts[0] + counts[1] == 10_000, "{counts:?}");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_directory_costs_only_its_own_tablets_and_gives_them_back() {
+    fn a_failed_directory_affects_only_its_tablets_until_it_recovers() {
         let dir = tempfile::tempdir().unwrap();
         let (store, dirs) = two(dir.path());
         store.join_cluster("c").unwrap();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_force_already_stays_so_when_its_directory_works_again() {
+    fn an_active_tablet_stays_active_when_its_directory_recovers() {
         let dir = tempfile::tempdir().unwrap();
         let (store, dirs) = two(dir.path());
         (1..=20).for_each(|tablet| load(&store, (tablet, 2), &schema(), &[batch(&[1])]));
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_another_cluster_is_not_taken() {
+    fn a_directory_of_another_cluster_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let (store, dirs) = two(dir.path());
         store.join_cluster("c").unwrap();
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_directory_takes_no_rows_and_is_named() {
+    fn a_full_directory_rejects_rows_and_is_named_in_the_error() {
         let dir = tempfile::tempdir().unwrap();
         let (store, _) = two(dir.path());
         load(&store, (1, 2), &schema(), &[batch(&[1])]);

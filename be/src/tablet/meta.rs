@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn what_deletes_and_a_merge_emptied_had_rows_before() {
+    fn a_rowset_emptied_by_deletes_is_not_empty_at_earlier_versions() {
         let meta = tablet().next(vec![file(1)]).next(vec![file(2)]).next(vec![]);
         let mut emptied = meta.clone();
         emptied.rowsets = vec![Rowset { from: 2, to: 4, rows: 0, files: Vec::new(), emptied: true }];

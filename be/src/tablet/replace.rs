@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_takes_the_place_of_what_was_there() {
+    fn a_copy_replaces_the_old_replica() {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
         put(&store, &[("a", b"one")]);
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_crash_leaves_is_finished_or_removed() {
+    fn crash_leftovers_are_completed_or_removed() {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
         let meta = put(&store, &[("a", b"one")]);
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn descriptions_of_something_else_are_refused() {
+    fn a_meta_of_another_tablet_or_version_is_rejected() {
         let meta = TabletMeta::empty(7, 1, 2, schema()).next(vec![]);
         assert!(check_description(&meta, (7, 1, 2), 2).is_ok());
         assert_eq!(check_description(&meta, (7, 1, 3), 2).unwrap_err().kind(), ErrorKind::Corrupt);

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_returns_whole_leaves_no_copy() {
+    fn a_fully_reinstated_replica_leaves_no_copy() {
         let dir = tempfile::tempdir().unwrap();
         let store = ahead(dir.path());
         set_aside(&store);
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_merged_file_without_a_column_that_was_dropped_later_is_not_taken_for_an_old_one() {
+    fn a_file_merged_after_drop_column_is_not_mistaken_for_an_older_file() {
         let dir = tempfile::tempdir().unwrap();
         let mut copy = set_aside(&ahead(dir.path()));
         let mut catalog = schema();

@@ -43,7 +43,7 @@ fn state(store: &TabletStore, tablet: u64) -> (u64, u64) {
 }
 
 #[test]
-fn a_published_load_survives_a_restart_and_a_repeat() {
+fn a_published_load_survives_a_restart_and_a_repeated_publish() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     stage(&store, 100, 7, &[1, 2, 3]);
@@ -77,7 +77,7 @@ fn staged_rows_survive_a_restart_and_unfinished_ones_do_not() {
 }
 
 #[test]
-fn a_load_that_is_larger_than_the_disk_leaves_what_is_kept_free() {
+fn a_load_larger_than_the_disk_leaves_the_reserve_free() {
     let dir = tempfile::tempdir().unwrap();
     let small = DataDir { path: dir.path().to_owned(), capacity_bytes: Some(1_000_000) };
     let store = TabletStore::open_dirs(&[small]).unwrap();
@@ -88,7 +88,7 @@ fn a_load_that_is_larger_than_the_disk_leaves_what_is_kept_free() {
 }
 
 #[test]
-fn a_writer_that_gives_up_leaves_nothing() {
+fn a_dropped_writer_leaves_no_files() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut writer = LoadWriter::begin(&store, 100).unwrap();
@@ -104,7 +104,7 @@ fn a_writer_that_gives_up_leaves_nothing() {
 }
 
 #[test]
-fn a_replica_that_missed_a_version_says_so() {
+fn a_replica_that_missed_a_version_reports_it() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let failures = store.publish(&publish(100, &[(7, 3)]));
@@ -116,7 +116,7 @@ fn a_replica_that_missed_a_version_says_so() {
 }
 
 #[test]
-fn a_version_is_not_taken_without_its_rows() {
+fn a_version_is_not_published_without_its_rows() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut wanted = publish(100, &[(7, 2)]);
@@ -128,7 +128,7 @@ fn a_version_is_not_taken_without_its_rows() {
 }
 
 #[test]
-fn what_a_load_that_went_on_without_this_backend_left_is_not_published() {
+fn rows_of_a_load_that_dropped_this_backend_are_not_published() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     stage(&store, 100, 7, &[1, 2]);
@@ -169,7 +169,7 @@ fn a_crash_between_link_and_meta_is_repaired_by_publishing_again() {
 }
 
 #[test]
-fn a_publish_that_finds_the_disk_full_leaves_the_old_version_and_is_done_later() {
+fn a_publish_on_a_full_disk_keeps_the_old_version_and_can_be_retried() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     stage(&store, 100, 7, &[1, 2]);
@@ -234,7 +234,7 @@ fn a_directory_joins_one_cluster() {
 }
 
 #[test]
-fn restored_tablets_come_in_force_once() {
+fn restored_tablets_are_activated_once() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let disk = store.disks()[0].clone();
@@ -261,7 +261,7 @@ fn two_copies(dirs: &[std::path::PathBuf; 2], second: impl FnOnce(&Arc<TabletSto
 }
 
 #[test]
-fn a_copy_with_rows_of_its_own_is_never_given_up() {
+fn a_copy_with_unique_rows_is_never_discarded() {
     let dir = tempfile::tempdir().unwrap();
     let dirs = [dir.path().join("a"), dir.path().join("b")];
     let store = two_copies(&dirs, |store| assert!(store.publish(&publish(100, &[(7, 2)])).is_empty()));
@@ -316,7 +316,7 @@ fn rows_staged_on_another_disk_are_copied() {
 }
 
 #[test]
-fn a_load_whose_manifest_is_broken_fails_by_name_until_it_is_discarded() {
+fn a_load_with_a_broken_manifest_reports_it_until_discarded() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     stage(&store, 100, 7, &[1]);
@@ -337,7 +337,7 @@ fn a_load_whose_manifest_is_broken_fails_by_name_until_it_is_discarded() {
 }
 
 #[test]
-fn a_tablet_of_another_table_is_not_taken_for_this_one() {
+fn a_tablet_of_another_table_with_the_same_id_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     assert!(store.publish(&publish(100, &[(7, 2)])).is_empty());

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_do_not_follow_the_time_of_day() {
+    fn trash_ages_ignore_the_wall_clock() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().to_owned();
         let hour = Duration::from_secs(3_600);

@@ -69,7 +69,7 @@ mod tests {
     use coffer_repo::PackPrefix;
 
     #[tokio::test]
-    async fn what_is_noted_is_known_again_and_a_cut_line_costs_only_itself() {
+    async fn checkpoint_round_trips_and_a_torn_line_loses_only_its_entry() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("part-1.packs");
         let packs: Vec<(Checksum, PackId)> =

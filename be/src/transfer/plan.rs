@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_are_cut_between_blobs_and_packs() {
+    fn reads_are_split_between_blobs_and_packs() {
         let (one, two) = (PackId::random(PackPrefix::random(), 0), PackId::random(PackPrefix::random(), 0));
         let half = MAX_FETCH_BYTES / 2;
         let wants = [(one, want(0, half, 0)), (one, want(half, half, 1)), (one, want(2 * half, 9 * half, 2))];

@@ -47,7 +47,7 @@ mod tests {
     use coffer_stdx::ErrorKind;
 
     #[test]
-    fn missing_room_is_said_with_names_and_numbers() {
+    fn the_no_space_error_has_names_and_sizes() {
         let work = v1::PrepareRestore { job_id: 7, bytes: 101, tablets: 3 };
         let have = [("/d1".to_owned(), 60), ("/d2".to_owned(), 40)];
         let error = check_room(&work, &have).unwrap_err();

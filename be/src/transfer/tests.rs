@@ -210,7 +210,7 @@ fn same_rows(restored: &TabletMeta, original: &TabletMeta) {
 }
 
 #[tokio::test]
-async fn what_was_backed_up_is_restored_and_every_step_may_be_repeated() {
+async fn backup_and_restore_round_trip_and_every_step_is_idempotent() {
     let backend = Backend::new().await;
     backend.load_three();
     let made = backend.make(&ALL).await;
@@ -256,7 +256,7 @@ async fn what_was_backed_up_is_restored_and_every_step_may_be_repeated() {
 }
 
 #[tokio::test]
-async fn a_tablet_that_was_moved_but_not_put_in_force_is_so_the_next_time() {
+async fn a_moved_but_inactive_tablet_is_activated_on_retry() {
     let backend = Backend::new().await;
     let manifest = backed_up(&backend).await;
     backend.download(&manifest, &ALL).await.unwrap();
@@ -289,7 +289,7 @@ async fn a_tablet_that_cannot_be_linked_does_not_stop_the_others() {
 }
 
 #[tokio::test]
-async fn a_rotten_file_never_gets_into_the_repository() {
+async fn a_corrupt_file_is_never_uploaded() {
     let backend = Backend::new().await;
     backend.load_three();
     backend.make(&ALL).await;
@@ -310,7 +310,7 @@ async fn a_rotten_file_never_gets_into_the_repository() {
 }
 
 #[tokio::test]
-async fn rot_of_a_file_that_was_replaced_blames_nobody() {
+async fn corruption_of_a_replaced_file_marks_no_tablet_bad() {
     let backend = Backend::new().await;
     backend.load_three();
     backend.make(&ALL).await;
@@ -327,7 +327,7 @@ async fn rot_of_a_file_that_was_replaced_blames_nobody() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_meets_a_missing_file_marks_the_replica() {
+async fn a_missing_file_during_a_snapshot_marks_the_replica_bad() {
     let backend = Backend::new().await;
     backend.load_three();
     let tablet = backend.ctx.store.tablet(11).unwrap();
@@ -342,7 +342,7 @@ fn bad(backend: &Backend) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn a_store_that_fails_now_and_then_is_tried_again() {
+async fn transient_store_failures_are_retried() {
     let backend = Backend::new().await;
     backend.load_three();
     let made = backend.make(&ALL).await;
@@ -363,7 +363,7 @@ async fn a_store_that_fails_now_and_then_is_tried_again() {
 }
 
 #[tokio::test]
-async fn links_of_uploaded_tablets_go_and_those_of_others_stay() {
+async fn only_links_of_uploaded_tablets_are_removed() {
     let backend = Backend::new().await;
     backend.load_three();
     backend.make(&ALL).await;
@@ -410,7 +410,7 @@ async fn a_repeated_upload_sends_only_what_is_not_stored() {
 }
 
 #[tokio::test]
-async fn damage_in_the_repository_is_found_by_name() {
+async fn repository_damage_is_reported_by_name() {
     let backend = Backend::new().await;
     let manifest = backed_up(&backend).await;
     let pack = backend.packs().remove(0);
@@ -480,7 +480,7 @@ async fn a_cancelled_task_stops() {
 }
 
 #[tokio::test]
-async fn what_other_runs_left_or_other_tables_hold_is_told_apart() {
+async fn leftovers_of_other_runs_and_tablets_of_other_tables_are_not_reused() {
     let backend = Backend::new().await;
     backend.load_three();
     // A partial bundle under a final name, and the leftovers of a killed run.
@@ -509,7 +509,7 @@ async fn what_other_runs_left_or_other_tables_hold_is_told_apart() {
 }
 
 #[tokio::test]
-async fn an_upload_is_not_done_when_something_went_after_it_was_stored() {
+async fn an_upload_fails_if_a_stored_object_disappears() {
     for (kind, says) in [("/packs/", "is gone from"), ("__manifest_", "is gone from"), ("__repo_info", "is it mounted")]
     {
         let backend = Backend::new().await;

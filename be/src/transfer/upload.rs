@@ -426,7 +426,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_of_a_pack_count_on_its_way_and_once_however_often_it_is_tried() {
+    fn pack_progress_is_incremental_and_counted_once_across_retries() {
         let progress = ProgressSink::default();
         let done = || progress.get().bytes_done;
         for _ in 0..2 {

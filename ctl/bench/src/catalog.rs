@@ -206,7 +206,7 @@ mod tests {
     use std::path::PathBuf;
 
     #[test]
-    fn a_statement_makes_partitions_and_buckets() {
+    fn create_table_has_the_requested_partitions_and_buckets() {
         let args = CatalogArgs {
             dir: PathBuf::new(),
             tablets: 10,

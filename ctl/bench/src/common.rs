@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_is_in_the_middle() {
+    fn median_is_the_middle_value() {
         let times = [3, 1, 2].map(Duration::from_secs);
         assert_eq!(median(&times), Duration::from_secs(2));
         assert_eq!(median(&[]), Duration::ZERO);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn files_are_found_and_copied_away() {
+    async fn files_are_found_and_copied() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("data");
         std::fs::create_dir_all(root.join("7")).unwrap();

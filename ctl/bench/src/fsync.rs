@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_measures_and_leaves_nothing() {
+    async fn measurement_leaves_no_file_behind() {
         let dir = tempfile::tempdir().unwrap();
         assert!(per_second(dir.path(), Duration::from_millis(20)).await.unwrap() > 0.0);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_of_the_sorted_times() {
+    fn percentile_sorts_its_input() {
         let mut times: Vec<Duration> = (1..=100).rev().map(Duration::from_millis).collect();
         assert_eq!(percentile(&mut times, 0.5), Duration::from_millis(51));
         assert_eq!(percentile(&mut times, 1.0), Duration::from_millis(100));

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_is_understood() {
+    fn metrics_page_is_parsed() {
         let page = "# HELP x\ncoffer_fe_raft_leading 1\ncoffer_fe_meta{what=\"log_fsyncs\"} 42\ncoffer_fe_meta{what=\"x\"} y\n";
         let figures = Figures::parse(page);
         assert_eq!((figures.get("log_fsyncs"), figures.get("x"), figures.get("none")), (42, 0, 0));

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_as_many_and_as_long_as_wanted() {
+    fn rows_have_the_requested_count_and_length() {
         let rows = Rows { partitions: 3, per_partition: 5, payload: 33, seed: 1 };
         let mut text = String::new();
         let count = rows.write(&mut |piece| {

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_arrive_back_to_back_whatever_their_sizes() {
+    fn files_of_any_size_are_concatenated() {
         let dir = tempfile::tempdir().unwrap();
         let sizes = [0, 1, CHUNK, CHUNK + 1, 3];
         let files: Vec<PathBuf> = (0..sizes.len()).map(|n| dir.path().join(n.to_string())).collect();

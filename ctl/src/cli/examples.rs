@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn every_example_is_understood() {
+    fn every_example_parses() {
         let mut seen = 0;
         let root = Cli::command();
         for command in std::iter::once(&root).chain(root.get_subcommands()) {

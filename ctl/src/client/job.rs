@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_tells_what_is_known() {
+    fn the_progress_line_shows_the_available_fields() {
         let row =
             Row::of(&[("State", "UPLOADING"), ("BytesDone", "1048576"), ("BytesTotal", "2097152"), ("Rate", "NULL")]);
         assert_eq!(sentence(&row), "UPLOADING, 1.00 MiB of 2.00 MiB");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_adds_up() {
+    fn task_progress_is_summed() {
         assert_eq!(steps("[10: 3/8], [11: 4/4]"), (7, 12));
         assert_eq!(steps(""), (0, 0));
         assert_eq!(steps("N/A"), (0, 0));

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_base_the_ports_are_the_known_ones_and_all_different() {
+    fn default_ports_are_standard_and_distinct() {
         let nodes = plan(&args(MAX_BACKENDS, MAX_BROKERS, None)).unwrap();
         let mut all = ports(&nodes);
         assert_eq!(all[..7], ["9030", "8030", "9010", "8040", "9050", "8041", "9051"]);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_layouts_are_rejected() {
         assert!(plan(&args(0, 1, None)).is_err());
         assert!(plan(&args(MAX_BACKENDS + 1, 1, None)).is_err());
         assert!(plan(&args(1, MAX_BROKERS + 1, None)).is_err());

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stat_line_with_a_strange_name_is_understood() {
+    fn stat_line_with_parentheses_in_the_name_is_parsed() {
         let line = "12 (a) b (c)) S 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 777 20";
         let stat = parse_stat(line).unwrap();
         assert!(!stat.ended);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn we_run_and_our_pid_with_another_start_does_not() {
+    fn same_pid_with_another_start_time_is_not_running() {
         let me = Identity::of(std::process::id());
         assert!(me.is_running());
         assert!(!Identity { start_ticks: me.start_ticks + 1, ..me }.is_running());

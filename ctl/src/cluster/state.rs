@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_was_moved_is_refused_and_one_seen_through_a_link_is_not() {
+    fn moved_directory_is_rejected_but_a_symlink_is_accepted() {
         let dir = tempfile::tempdir().unwrap();
         let (old, new, link) = (dir.path().join("old"), dir.path().join("new"), dir.path().join("link"));
         std::fs::create_dir(&old).unwrap();
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn only_one_command_works_on_a_cluster() {
+    fn lock_excludes_a_second_command() {
         let dir = tempfile::tempdir().unwrap();
         let home = Home::new(dir.path()).unwrap();
         let held = home.lock().unwrap();

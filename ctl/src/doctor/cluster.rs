@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frontend_that_lacks_something_is_named() {
+    fn a_frontend_with_an_error_is_reported() {
         let mut shown = well();
         shown.frontends[1] = Row::of(&[("Alive", "true"), ("ErrMsg", "it has no key"), ("Version", "1")]);
         let (level, text) = found(&shown);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn every_illness_is_found_and_named() {
+    fn every_kind_of_fault_is_reported() {
         type Spoil = fn(&mut Shown);
         let cases: [(Level, &str, Spoil); 19] = [
             (Level::Problem, "there is no leader", |s| s.frontends[0] = frontend("false", "true")),

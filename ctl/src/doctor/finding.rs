@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_is_last_and_says_what_to_do() {
+    fn most_severe_finding_is_printed_last_with_advice() {
         let findings = [
             Finding::problem("nodes", "backend h:1", "dead", "start it"),
             Finding::ok("nodes", "backend h:2", "alive"),

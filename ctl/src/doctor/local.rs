@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_on_a_machine_is_found() {
+    fn local_misconfiguration_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         std::fs::create_dir(&data).unwrap();
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_nobody_could_use_is_found() {
+    fn an_unusable_secret_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("cluster.secret");
         let look = || secret(&format!("cluster_secret_file = {file:?}"), None).unwrap();
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_that_cannot_work_are_found() {
+    fn unusable_certificates_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         assert!(certificates("", "f").is_none() && certificates("[tls]\nca_file = ''", "f").is_none());
         let gone = format!("[tls]\ncert_file = {0:?}\nkey_file = {0:?}", dir.path().join("none.pem"));
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn space_and_limits_are_judged() {
+    fn free_space_and_file_limits_are_checked() {
         let level = |bytes, files| space("d", (bytes, 100), (files, 100)).level;
         assert_eq!((level(50, 50), level(10, 50), level(50, 2)), (Level::Ok, Level::Warning, Level::Problem));
         assert_eq!(space("d", (0, 0), (0, 0)).level, Level::Ok);

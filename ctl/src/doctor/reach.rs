@@ -213,7 +213,7 @@ mod tests {
     use crate::doctor::finding::Level;
 
     #[test]
-    fn dates_of_http_are_read() {
+    fn http_dates_are_parsed() {
         assert_eq!(http_date("Thu, 01 Jan 1970 00:00:00 GMT"), Some(0));
         assert_eq!(http_date("Sun, 06 Nov 1994 08:49:37 GMT"), Some(784_111_777));
         assert_eq!(http_date("Thu, 29 Feb 2024 23:59:59 GMT"), Some(1_709_251_199));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_certain_counts_against_a_clock() {
+    fn clock_skew_is_a_lower_bound() {
         assert_eq!(off_by(10_500, 10_600, 10_000), 0);
         assert_eq!(off_by(10_500, 11_100, 11_000), 0);
         assert_eq!(off_by(10_500, 10_600, 15_000), 4_400);

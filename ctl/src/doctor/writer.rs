@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_may_write_what_it_names_and_what_is_its_users() {
+    fn a_unit_can_write_listed_paths_that_its_user_owns() {
         let users = "root:x:0:0:root:/root:/bin/sh\ncoffer:x:998:997:Coffer:/var/lib/coffer:/usr/sbin/nologin\n";
         let shown = "LoadState=loaded\nUser=coffer\nProtectSystem=strict\nReadWritePaths=/var/lib/coffer/be -/disk2\n";
         let writer = of_unit("coffer-be", shown, users).unwrap();
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_who_the_kernel_says() {
+    fn process_identity_is_read_from_proc() {
         let status = "Name:\tcoffer-be\nUid:\t1\t998\t1\t1\nGid:\t1\t997\t1\t1\nGroups:\t5 6 \n";
         assert_eq!(identity(status), Some((998, vec![5, 6, 997])));
         assert_eq!(identity("Name:\tx\n"), None);

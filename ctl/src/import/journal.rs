@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_cut_at_any_byte_opens_and_takes_more_records() {
+    fn a_journal_truncated_at_any_byte_opens_and_accepts_records() {
         let dir = tempfile::tempdir().unwrap();
         let loaded = |chunk| Record::Loaded { table: "t".into(), chunk, rows: 7 };
         let (journal, _) = Journal::open(dir.path(), &request()).unwrap();

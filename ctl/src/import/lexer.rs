@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes_hide_what_is_inside() {
+    fn quoted_text_is_one_token() {
         let found = tokens(r#"día `a``\` ("x\"y" = 'it''s\n') 'open\"#);
         let texts: Vec<&str> = found.iter().map(|token| token.text).collect();
         assert_eq!(texts, ["día", r"`a``\`", "(", r#""x\"y""#, "=", r"'it''s\n'", ")", r"'open\"]);

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn sampled_values_stay_values() {
+    fn sampled_values_cannot_inject_sql() {
         assert_eq!(literal(Literal::Text, "a' OR '\\").as_deref(), Some("'a'' OR ''\\\\'"));
         assert_eq!(literal(Literal::Integer, "0007").as_deref(), Some("7"));
         assert_eq!((literal(Literal::Integer, "1 OR 1"), literal(Literal::Hex, "' OR '")), (None, None));

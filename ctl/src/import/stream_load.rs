@@ -206,7 +206,7 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     #[test]
-    fn only_failures_that_may_pass_are_transient() {
+    fn only_retryable_failures_are_transient() {
         let of = |code: u16, body: &'static str| {
             outcome(&Response::builder().status(code).body(Bytes::from(body)).unwrap()).map_err(|error| error.kind())
         };

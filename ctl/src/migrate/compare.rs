@@ -235,7 +235,7 @@ mod tests {
     const MARK: Mark = Mark { version: 3, source_id: Some(1), target_id: Some(1), rows: Some(10) };
 
     #[test]
-    fn versions_tell_what_can_be_compared() {
+    fn versions_decide_which_partitions_are_compared() {
         let snapshot: Marks = ["a", "b", "c", "d", "e", "f"].map(|name| (name.to_owned(), MARK)).into();
         let source = partitions(&[("a", 3), ("b", 5), ("c", 1), ("e", 3), ("f", 3), ("g", 2)]);
         let target = partitions(&[("a", 3), ("b", 3), ("c", 3), ("d", 3), ("e", 4), ("h", 2), ("i", 1)]);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn views_are_compared_by_what_they_are_made_with() {
+    fn views_are_compared_by_definition() {
         let different = Outcome::Different { what: vec!["definition".to_owned()] };
         for (source, target, outcome) in [
             (Some("a"), Some("a"), Outcome::Equal),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_made_later_is_listed_with_its_partitions() {
+    fn a_table_added_later_is_listed_with_its_partitions() {
         let found = made_later("t", &partitions(&[("a", 1), ("b", 4)]));
         let said: Vec<_> = found.iter().map(|one| (one.partition.as_str(), one.source_version)).collect();
         assert_eq!(said, [("a", Some(1)), ("b", Some(4))]);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_was_emptied_is_another_whatever_its_version() {
+    fn a_truncated_partition_counts_as_replaced_at_any_version() {
         for version in 2..=4 {
             assert_eq!(now((2, version), (1, 3)).outcome, Outcome::ReplacedAfter);
             assert_eq!(now((1, 3), (2, version)).outcome, Outcome::TargetChanged { source: None });
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_that_are_not_the_same_are_named_and_left_out() {
+    fn differing_columns_are_reported_and_not_compared() {
         let of = |all: [(&str, &str); 3]| Columns::from(all.map(|(name, kind)| (name.to_owned(), kind.to_owned())));
         let old = of([("k", "int"), ("n", "int"), ("s", "text")]);
         let new = of([("k", "int"), ("n", "bigint"), ("z", "int")]);

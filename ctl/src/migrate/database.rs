@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_text_is_read_back() {
+    fn any_property_text_round_trips() {
         let properties = of(&[("a\"b", "two\nlines, \\n = \"x\\"), ("键", ")")]);
         assert_eq!(parse(&format!("CREATE DATABASE `d`{}", clause(&properties))).unwrap(), properties);
         assert!(parse("CREATE DATABASE `d`").unwrap().is_empty());
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_do_not_travel() {
+    fn role_properties_are_not_copied() {
         let source = of(&[("same", "1"), ("changed", "2"), (READ_ONLY, "true"), ("cofferctl.cutover", "x")]);
         let target = of(&[("same", "1"), ("changed", "1"), ("removed", "1"), (STANDBY, "true")]);
         assert_eq!(changes(&source, &target), of(&[("changed", "2"), ("removed", "")]));

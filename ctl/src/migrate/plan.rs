@@ -286,7 +286,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_plan_adds_up() {
+    fn a_plan_sums_the_table_sizes() {
         let (from, to) = sides();
         let found = plan(&request(), &from, &to);
         assert_eq!((found.objections.clone(), found.notes.clone()), (vec![], vec![]));
@@ -309,7 +309,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn everything_that_cannot_be_is_said_at_once() {
+    fn all_objections_are_reported_together() {
         type Spoil = fn(&mut Request, &mut Side, &mut Side);
         let cases: [(&str, Spoil); 17] = [
             ("no such property", |request, _, _| request.restore_properties = given("replicaton_num=1")),
@@ -362,7 +362,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn shown_sizes_are_read() {
+    fn show_sizes_are_parsed() {
         for (shown, bytes) in [("0.000 ", 0), ("17.000 B", 17), ("1.500 KB", 1_536), ("5.000 GB", 5 << 30), ("x", 0)] {
             assert_eq!(bytes_of(shown), bytes, "{shown}");
         }

@@ -218,7 +218,7 @@ mod tests {
     use crate::migrate::snapshot::Mark;
 
     #[test]
-    fn what_is_known_decides_what_is_next() {
+    fn job_status_decides_the_next_action() {
         assert_eq!(next_of_backup(Seen::Nothing, false), Next::Send);
         assert_eq!(next_of_backup(Seen::Cancelled, false), Next::Send);
         assert_eq!(next_of_backup(Seen::Nothing, true), Next::GoOn);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_survives_its_file_and_is_of_one_migration() {
+    fn state_round_trips_and_rejects_another_migration() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.json");
         assert_eq!(State::load(&path).unwrap(), None);
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_took_what_its_row_says() {
+    fn job_statistics_are_read_from_its_row() {
         let row = Row::of(&[("CreateTime", "2026-01-01 23:59:30"), ("FinishedTime", "2026-01-02 00:01:00")]);
         assert_eq!(Moved::of(&row), Moved { seconds: 90.0, ..Moved::default() });
     }

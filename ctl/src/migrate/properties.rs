@@ -84,7 +84,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_restore_would_refuse_is_named() {
+    fn invalid_restore_properties_are_reported() {
         assert!(
             objections(&given("Replication_Num=2 timeout=600 reserve_colocate=TRUE storage_medium=ssd")).is_empty()
         );

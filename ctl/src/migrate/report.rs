@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_result_is_what_the_partitions_say() {
+    fn the_verdict_follows_from_the_partitions() {
         let (result, text, json) = report_of(&[compared(Outcome::Equal)]);
         assert_eq!(result, "equal");
         assert!(text.contains("RESTORE warned: no dynamic partitions") && !text.contains("BACKUP warned"), "{text}");
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn the_plan_says_what_will_happen_and_what_forbids_it() {
+    fn the_plan_lists_steps_and_objections() {
         let found = Plan {
             tables: vec!["t".to_owned()],
             objections: vec!["no".to_owned()],

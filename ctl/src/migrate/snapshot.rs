@@ -53,7 +53,7 @@ mod tests {
     use crate::migrate::plan::tests::partitions;
 
     #[test]
-    fn details_tell_ids_versions_and_rows() {
+    fn details_yield_ids_versions_and_rows() {
         let details = r#"{"directory": {"tables": [{"name": "t", "id": 5, "partitions": [
             {"name": "p", "id": 6, "version": 3, "tablets": [{"id": 7, "rows": 2}, {"id": 8, "rows": 5}]},
             {"name": "q", "id": 9, "version": 1, "tablets": []}, {"name": "large", "id": 10, "version": 4}]}]}}"#;
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_list_the_source_bounds_what_the_target_says() {
+    fn inferred_versions_are_clamped_to_the_source_range() {
         let before = partitions(&[("a", 2), ("b", 2), ("c", 2), ("d", 2)]);
         let source = partitions(&[("a", 2), ("b", 5), ("c", 2), ("d", 2)]);
         let found = inferred(&before, &source, &partitions(&[("a", 3), ("b", 4), ("c", 1)]));

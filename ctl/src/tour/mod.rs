@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn only_equal_is_equal() {
+    fn any_difference_fails_the_tour() {
         let now = Instant::now();
         conclude(&fingerprint("2", "9"), &fingerprint("2", "9"), 2, now).unwrap();
         assert!(

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_together_are_the_whole() {
+    fn parts_add_up_to_the_whole_table() {
         let (rows, whole) = text(Table::Orders, 1, 1);
         let parts: Vec<(u64, String)> = (1..=3).map(|part| text(Table::Orders, part, 3)).collect();
         assert_eq!(parts.iter().map(|(rows, _)| rows).sum::<u64>(), rows);
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generator_stops_when_nobody_listens() {
+    fn generation_stops_when_the_consumer_does() {
         let rows = Table::LineItem.write_part(0.01, 1, 1, |_| false).unwrap();
         assert!(rows < 10_000, "{rows}");
     }

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_explained_and_some_change() {
+    fn options_are_documented_and_some_change_at_runtime() {
         let config = Config::default();
         let shown = options::list(&config).unwrap();
         assert!(shown.iter().all(|option| !option.comment.is_empty()), "{shown:?}");

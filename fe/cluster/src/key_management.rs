@@ -118,7 +118,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[tokio::test]
-    async fn what_an_older_version_left_in_plain_text_is_sealed() {
+    async fn plain_text_secrets_of_an_older_version_are_sealed() {
         let meta = Meta::in_memory();
         let pairs = [("s3.secret_key", "hunter2"), ("s3.region", "x")];
         let properties: BTreeMap<String, String> =
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_has_one_key_whoever_leads_first() {
+    fn a_cluster_has_one_key_regardless_of_the_first_leader() {
         assert!(makes_a_key(FIRST_NODE, 1) && makes_a_key(FIRST_NODE, 3) && makes_a_key(4, 1));
         assert!(!makes_a_key(2, 3), "it waits for a copy");
     }

@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn other_keys_names_and_bytes_open_nothing() {
+    fn a_wrong_key_name_or_ciphertext_fails_to_decrypt() {
         let dir = tempfile::tempdir().unwrap();
         let [one, other] = ["one", "other"].map(|name| Vault::at(dir.path().join(name)));
         one.create().unwrap();
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_the_old_place_goes_on_opening() {
+    fn a_key_in_the_old_location_still_decrypts() {
         let dir = tempfile::tempdir().unwrap();
         let [outside, inner] = ["etc/metadata.key", "metadata.key"].map(|name| dir.path().join(name));
         let vault = || Vault::at(outside.clone()).or_at(inner.clone());
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_is_private_and_whole() {
+    fn a_key_file_must_be_private_and_well_formed() {
         let dir = tempfile::tempdir().unwrap();
         let vault = Vault::at(dir.path().join("k"));
         vault.create().unwrap();

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_texts_are_those_that_clients_know() {
+    fn error_numbers_and_texts_match_what_clients_expect() {
         let cases = [
             (unknown_database("d"), 1049, "Unknown database 'd'"),
             (no_database(), 1046, "No database selected"),

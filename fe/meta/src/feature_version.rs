@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_of_a_newer_build_is_refused_by_name() {
+    fn a_state_with_a_newer_feature_version_is_refused() {
         readable(&State { rules: KNOWN, ..State::default() }).unwrap();
         let error = readable(&State { rules: KNOWN + 1, ..State::default() }).unwrap_err();
         assert!(error.message().contains("upgrade this frontend"), "{error}");

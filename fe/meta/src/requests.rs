@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_done_once_and_answered_alike() {
+    fn a_repeated_request_is_applied_once_and_gets_the_same_outcome() {
         let mut state = State::default();
         let first = apply(&mut state, &once("a", 1, "d"));
         assert!(matches!(first, Outcome::Created(_)));
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn old_answers_and_too_many_are_forgotten() {
+    fn outcomes_are_evicted_by_age_and_count() {
         let mut requests = Requests::default();
         for n in 0..MAX_KEPT_REQUESTS + 5 {
             requests.remember(&n.to_string(), 1, Outcome::Done);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_without_requests_reads_and_one_with_them_reads_back() {
+    fn images_round_trip_with_and_without_requests() {
         let mut state = State::default();
         let text = serde_json::to_string(&state).unwrap();
         assert!(!text.contains("requests"));

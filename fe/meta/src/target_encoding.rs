@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_whatever_its_form() {
+    fn packed_and_plain_targets_round_trip() {
         let plan = planned();
         let mut other = plan.clone();
         other.sources.swap(0, 1);
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_do_not_add_up_are_refused() {
+    fn inconsistent_counts_are_refused() {
         let text = serde_json::to_string(&Wrapped { targets: vec![planned()] }).unwrap();
         for (good, bad) in [
             ("\"runs\":[[700,4]", "\"runs\":[[700,5]"),

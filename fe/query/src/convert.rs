@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_begin_with_numbers() {
+    fn leading_numbers_are_parsed() {
         for (text, expected) in [
             ("10", 10.0),
             (" -1.5x", -1.5),

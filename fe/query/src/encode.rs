@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_say_what_clients_need() {
+    fn column_descriptions_have_what_clients_need() {
         let schema = Schema::new(vec![
             Field::new("a", DataType::UInt64, false),
             Field::new("b", DataType::Decimal128(15, 2), true),

@@ -217,7 +217,7 @@ async fn count_min_and_max_are_read_from_metadata_where_they_are_exact() {
 }
 
 #[tokio::test]
-async fn a_join_sends_its_keys_ahead() {
+async fn a_join_pushes_its_keys_to_the_scan() {
     use coffer_proto::scan::{KeySketch, key_hash};
     use coffer_proto::v1::{ScanCondition, scan_condition::Kind};
     let (engine, memory, _) = engine().await;
@@ -314,7 +314,7 @@ async fn expressions_mean_what_they_mean_in_mysql() {
 }
 
 #[tokio::test]
-async fn a_statement_sees_its_own_tables_whatever_others_ask() {
+async fn statements_do_not_share_their_catalogs() {
     let (engine, _, meta) = engine().await;
     let plan = |caller: Caller| {
         let engine = &engine;
@@ -333,7 +333,7 @@ async fn a_statement_sees_its_own_tables_whatever_others_ask() {
 }
 
 #[tokio::test]
-async fn subqueries_are_compared_as_sql_has_it() {
+async fn subquery_comparisons_follow_standard_sql() {
     let (engine, _, _) = engine().await;
     // id is 1, NULL, 11 and 12.
     for (condition, expected) in [
@@ -425,7 +425,7 @@ async fn times_reach_to_the_year_9999() {
 }
 
 #[tokio::test]
-async fn clocks_show_the_time_of_the_session() {
+async fn clock_functions_use_the_session_time_zone() {
     let (engine, _, _) = engine().await;
     let variables = BTreeMap::from([("time_zone".to_owned(), "+02:00".to_owned())]);
     let caller = Caller { variables: Arc::new(variables), ..caller() };
@@ -438,7 +438,7 @@ async fn clocks_show_the_time_of_the_session() {
 }
 
 #[tokio::test]
-async fn errors_are_those_that_clients_know() {
+async fn errors_match_those_of_mysql() {
     let (engine, memory, _) = engine().await;
     for (sql, kind, number, text) in [
         ("SELECT * FROM nope", ErrorKind::NotFound, 1051, "Unknown table 'nope'"),
@@ -469,7 +469,7 @@ async fn errors_are_those_that_clients_know() {
 }
 
 #[tokio::test]
-async fn tables_are_read_by_those_who_may() {
+async fn reading_a_table_needs_select() {
     let (engine, _, meta) = engine().await;
     let name = AccountName::new("eve", "%").unwrap();
     let create = AccountChange::CreateUser { name: name.clone(), digests: Digests::default(), roles: [].into() };
@@ -524,7 +524,7 @@ fn deep_but_allowed_expressions_are_planned_and_run() {
 }
 
 #[tokio::test]
-async fn the_versions_are_those_of_the_start() {
+async fn a_query_reads_the_versions_visible_at_its_start() {
     let (engine, _, meta) = engine().await;
     let stream = engine.query(&caller(), "SELECT id FROM t").await.unwrap();
     let ids = meta.view(|state| {
@@ -537,7 +537,7 @@ async fn the_versions_are_those_of_the_start() {
 }
 
 #[tokio::test]
-async fn an_endless_query_leaves_others_alone_and_ends_when_nobody_waits_for_it() {
+async fn an_endless_query_does_not_block_others_and_stops_when_dropped() {
     let (engine, _, _) = engine().await;
     let endless = format!("SELECT count(*) FROM t t0{}", (1..40).map(|n| format!(", t t{n}")).collect::<String>());
     let caller = Caller { who: root(), database: Some("d".to_owned()), ..Caller::default() };
@@ -615,7 +615,7 @@ async fn groups_and_subqueries_are_those_of_mysql() {
 }
 
 #[tokio::test]
-async fn functions_of_every_day_answer_as_in_mysql() {
+async fn common_functions_match_mysql() {
     let (engine, _, _) = engine().await;
     for (sql, expected) in [
         ("SELECT '10' + 5, '10' * '2', '7' / 2, '7' DIV 2, 'abc' + 1, '3 apples' - 1, 10 % '4'", "15|20|3.5|3|1|2|2"),

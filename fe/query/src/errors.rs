@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn our_errors_come_back_as_they_were() {
+    fn coffer_errors_pass_through_unchanged() {
         let ours = Error::unavailable("backend h:1 is down");
         assert_eq!(from_engine(&to_engine(ours.clone())), ours);
         let wrapped = DataFusionError::Context("scan".to_owned(), Box::new(to_engine(ours.clone())));
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_go_and_kinds_follow_the_cause() {
+    fn prefixes_are_stripped_and_kinds_follow_the_cause() {
         let plan = DataFusionError::Plan("type_coercion\ncaused by\nError during planning: no.".to_owned());
         assert_eq!(from_engine(&plan), Error::invalid("no"));
         assert_eq!(from_engine(&DataFusionError::ResourcesExhausted("x".into())).kind(), ErrorKind::Limit);

@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_as_long_as_their_tables_are_wide() {
+    fn rows_fit_their_table_columns() {
         let column = Column {
             name: "c".to_owned(),
             kind: ColumnType::Decimal { precision: 9, scale: 2 },
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_numbers() {
+    fn numeric_columns_have_a_numeric_type() {
         let rows = vec![vec![Some("x".to_owned()), Some("7".to_owned())], vec![None, None]];
         let batch = batch(&["A", "B#"], &rows).unwrap();
         assert_eq!(batch.schema().field(1).name(), "B");

@@ -272,7 +272,7 @@ mod tests {
     use coffer_fe_sql::view_text::reads;
 
     #[test]
-    fn a_name_of_with_hides_the_table_of_that_name() {
+    fn a_cte_shadows_the_table_of_the_same_name() {
         let mut parsed = statement::parse("WITH t AS (SELECT x FROM t WHERE x > 1) SELECT x FROM t").unwrap();
         let names = vec![ObjectName { database: None, name: "t".to_owned() }];
         let wanted = Wanted { names, parts: Default::default(), catalog: false };

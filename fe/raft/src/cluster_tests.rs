@@ -363,7 +363,7 @@ async fn three_frontends_on_a_bad_network_lose_nothing_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_not_reached_or_cut_off_for_long_neither_leads_nor_disturbs() {
+async fn a_partitioned_node_neither_leads_nor_disrupts_the_leader() {
     let mut cluster = Cluster::new(7).await;
     cluster.propose("first".to_owned()).await;
     let before = cluster.leader().await;

@@ -209,7 +209,7 @@ mod tests {
     use coffer_stdx::ErrorKind;
 
     #[test]
-    fn one_process_at_a_time_and_the_identity_stays() {
+    fn the_lock_is_exclusive_and_the_identity_persists() {
         let dir = tempfile::tempdir().unwrap();
         let first = Home::open(dir.path()).unwrap();
         let refused = Home::open(dir.path()).err().unwrap();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_says_the_same_in_every_try() {
+    fn the_join_token_is_stable_across_retries() {
         let dir = tempfile::tempdir().unwrap();
         let fresh = || match Home::find(dir.path()).unwrap() {
             Found::Fresh(fresh) => fresh,
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kill_between_the_marker_and_the_identity_costs_nothing() {
+    fn a_crash_between_the_marker_and_the_identity_is_harmless() {
         for joins in [false, true] {
             let dir = tempfile::tempdir().unwrap();
             let fresh = || match Home::find(dir.path()).unwrap() {
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_or_missing_identity_is_named() {
+    fn a_damaged_or_missing_identity_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let identity = dir.path().join("identity");
         for content in ["{", r#"{"format":9,"cluster_id":"c","node_id":1}"#] {

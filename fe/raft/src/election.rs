@@ -214,7 +214,7 @@ mod tests {
     use coffer_proto::status::from_status;
 
     #[test]
-    fn a_frontend_that_does_not_know_the_question_counts_as_willing_one_that_is_away_does_not() {
+    fn unsupported_pre_vote_counts_as_a_grant_but_an_unreachable_voter_does_not() {
         let reply = |yes| Ok(v1::PreVoteReply { yes, reason: "it hears a leader".to_owned() });
         understood(reply(true)).unwrap();
         assert_eq!(understood(reply(false)).unwrap_err().message(), "it hears a leader");
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints_are_rare() {
+    fn refusal_logging_is_rate_limited() {
         let mut last = None;
         complain(Refusals::default(), &mut last);
         let first = last.unwrap();

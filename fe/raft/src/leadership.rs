@@ -125,14 +125,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_leader_has_a_number_of_its_own_and_later_ones_a_higher() {
+    fn fencing_terms_are_unique_and_increasing() {
         let numbers = [(1, 1), (1, 2), (1, limits::MAX_FRONTEND_ID), (2, 1), (7, 3)]
             .map(|(term, node)| number_of(&Vote::new_committed(term, node)));
         assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
     }
 
     #[test]
-    fn silence_of_the_majority_ends_leadership_but_not_of_a_cluster_of_one() {
+    fn a_silent_majority_ends_leadership_except_in_a_single_node_cluster() {
         let mut seen = Seen { number: 1, leads: true, heard: Some(Instant::now()), alone: false, stopped: false };
         assert!(seen.leads());
         seen.heard = Instant::now().checked_sub(limits::STEP_DOWN_AFTER);

@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_read_back_and_too_many_are_cut_before_the_one_that_does_not_fit() {
+    fn entries_round_trip_and_oversized_batches_are_split() {
         let few = [entry(1, 10), entry(2, 20)];
         let Ok(Body::All(bytes)) = body(&few) else { panic!("it fits") };
         assert_eq!(entries(&bytes).unwrap(), few);

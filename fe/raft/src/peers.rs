@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_cut_and_nothing_is_lost() {
+    fn chunking_preserves_the_message() {
         for (bytes, pieces) in [(0, 1), (1, 1), (MESSAGE_BYTES, 1), (MESSAGE_BYTES + 1, 2), (3 * MESSAGE_BYTES, 3)] {
             let body: Bytes = (0..bytes).map(|n| n as u8).collect::<Vec<u8>>().into();
             let chunks = chunks(v1::RaftHead::default(), body.clone());
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_no_answer_is_called_on_a_new_connection_every_second() {
+    async fn a_silent_peer_is_reconnected_every_second() {
         let peers = Peers::new("c".to_owned(), 7);
         let pending = || std::future::pending::<Result<Response<()>, Status>>();
         peers.answer(("h:1", Duration::ZERO), pending()).await.unwrap_err();

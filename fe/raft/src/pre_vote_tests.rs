@@ -26,7 +26,7 @@ fn listen(ear: &mut Ear, from: Instant, time: Duration) -> Instant {
 }
 
 #[test]
-fn a_voter_says_yes_when_it_hears_nobody_has_voted_for_nobody_else_and_lacks_nothing() {
+fn a_pre_vote_needs_no_leader_no_recent_vote_and_an_up_to_date_log() {
     let start = Instant::now();
     let mut ear = Ear::new(start);
     let lease = limits::LEADER_LEASE;
@@ -50,7 +50,7 @@ fn a_voter_says_yes_when_it_hears_nobody_has_voted_for_nobody_else_and_lacks_not
 }
 
 #[test]
-fn who_was_frozen_hears_what_came_meanwhile_first() {
+fn a_process_pause_does_not_expire_the_leader_lease() {
     let start = Instant::now();
     let mut ear = Ear::new(start);
     let woken = start + Duration::from_secs(600);
@@ -64,7 +64,7 @@ fn who_was_frozen_hears_what_came_meanwhile_first() {
 }
 
 #[test]
-fn a_frontend_stands_alone_at_once_and_among_others_asks_after_the_silence() {
+fn a_sole_voter_stands_at_once_and_others_pre_vote_after_the_timeout() {
     let set = |ids: &[NodeId]| ids.iter().copied().collect::<BTreeSet<_>>();
     let of = |voters: &[&[NodeId]]| Standing {
         id: 1,
@@ -187,7 +187,7 @@ fn wait(rng: &mut StdRng) -> Duration {
 }
 
 #[test]
-fn nobody_disturbs_a_leader_that_a_majority_hears_and_a_lost_one_is_replaced_by_one_that_is_reached() {
+fn a_leader_with_a_majority_is_stable_and_a_lost_one_is_replaced_by_a_reachable_node() {
     let settled = limits::LEADER_LEASE + limits::ELECTION_WAIT.1 + Duration::from_secs(1);
     for seed in coffer_stdx::testing::seeds(2_000) {
         let mut rng = StdRng::seed_from_u64(seed);

@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn changes_carry_the_statement_and_are_told_apart() {
+    async fn changes_carry_the_statement_id_and_a_sequence_number() {
         assert_eq!(stamped(create()), create());
         let commands = Request::new("r").scope(async { [stamped(create()), stamped(create())] }).await;
         let names = commands.map(|command| match command {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_goes_ahead_leaves_the_first_number_to_what_counts() {
+    async fn preparatory_changes_leave_the_first_number_to_the_main_change() {
         let name = |command| match command {
             Command::Once { request, .. } => request,
             other => panic!("{other:?}"),

@@ -87,7 +87,7 @@ async fn reopen(dir: &Path) -> Meta {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_snapshot_or_log_stops_the_start_and_is_named() {
+async fn a_damaged_snapshot_or_log_fails_startup_and_names_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let meta = open(dir.path()).await.unwrap();
     create(&meta, "a").await;
@@ -122,7 +122,7 @@ async fn a_directory_whose_log_is_gone_is_not_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_first_start_that_was_cut_off_goes_on() {
+async fn an_interrupted_first_start_resumes() {
     let dir = tempfile::tempdir().unwrap();
     // Create a directory that has only an identity.
     let crate::directory::Found::Fresh(fresh) = crate::directory::Home::find(dir.path()).unwrap() else {
@@ -169,7 +169,7 @@ async fn many_proposals_at_once_are_all_applied_in_one_order() {
 }
 
 #[test]
-fn the_home_names_its_files() {
+fn the_metadata_directory_has_the_expected_paths() {
     let dir = tempfile::tempdir().unwrap();
     let home = Home::open(dir.path()).unwrap();
     assert_eq!(home.log(), dir.path().join("log"));
@@ -177,7 +177,7 @@ fn the_home_names_its_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frontend_stops_at_rules_that_only_newer_builds_know() {
+async fn a_frontend_stops_at_an_unsupported_feature_version() {
     let dir = tempfile::tempdir().unwrap();
     let meta = open(dir.path()).await.unwrap();
     assert_eq!(meta.view(|state| state.rules), feature_version::KNOWN, "nobody else has to be waited for");

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_made_ahead_are_like_the_others() {
+    fn dynamic_partitions_must_match_the_group() {
         let ahead = |pairs: &[(&str, &str)]| {
             let least = [("time_unit", "DAY"), ("end", "1"), ("prefix", "p")];
             let all = least.iter().chain(pairs);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn the_places_are_those_of_a_partition_that_is_there() {
+    fn a_groups_placement_is_that_of_an_existing_partition() {
         let here = database(vec![member("a")]);
         let found = places(&here, "g").unwrap();
         assert_eq!(found, [[BackendId(1)], [BackendId(1)]]);

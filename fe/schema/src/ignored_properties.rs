@@ -201,7 +201,7 @@ mod tests {
     use coffer_fe_meta::error::ErrorKind;
 
     #[test]
-    fn values_are_those_that_mean_something() {
+    fn valid_values_are_accepted() {
         for (key, value) in [
             ("storage_medium", "ssd"),
             ("storage_format", "default"),

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn definitions_are_kept_in_order_and_told_from_properties() {
+    fn definitions_keep_their_order_and_are_separate_from_other_properties() {
         let properties = Properties::from([("parser".to_owned(), "a\"b".to_owned())]);
         let full = Index { kind: Some("INVERTED"), properties, comment: "it's".to_owned(), ..index("z", &["k", "V"]) };
         let mut kept = keep(&[full, index("a", &["v"])]).unwrap();
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_ones_are_refused() {
+    fn invalid_indexes_are_refused() {
         assert_eq!(keep(&[index("a", &["k"]), index("A", &["v"])]).unwrap_err().message(), "Duplicate key name 'A'");
         assert!(keep(&[index("a", &["x"])]).unwrap_err().message().contains("invalid column: x, index 'a'"));
         let long = Index { comment: "x".repeat(limits::MAX_TEXT_BYTES), ..index("a", &["k"]) };

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_move_and_are_called_by_their_period() {
+    fn moments_add_units_and_are_labelled_by_period() {
         let day = |year, month, day| calendar::days_of(year, month, day).unwrap();
         let moment = Moment { days: day(2024, 2, 29), hour: 23 };
         assert_eq!(moment.plus(StepUnit::Hour, 1), Some(Moment { days: day(2024, 3, 1), hour: 0 }));

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_backend_is_the_first_choice_and_no_table_lies_on_it_alone() {
+    fn a_new_backend_is_preferred_but_does_not_get_a_whole_table() {
         let places = || Places::new([(BackendId(1), 5), (BackendId(2), 5), (BackendId(3), 0)]);
         assert_eq!(counts(&places().place(1, 1).unwrap()), BTreeMap::from([(3, 1)]));
         assert_eq!(counts(&places().place(30, 1).unwrap()), BTreeMap::from([(1, 10), (2, 10), (3, 10)]));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_of_a_tablet_are_on_other_hosts_as_far_as_there_are_some() {
+    fn replicas_of_a_tablet_are_on_distinct_hosts_where_possible() {
         let hosts = BTreeMap::from([(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
         // The other hosts would otherwise rank lower, being nearly full or heavily loaded.
         let mut all: Vec<Candidate<'_>> = hosts.iter().map(|(id, host)| candidate(*id, host, TIB, TIB)).collect();

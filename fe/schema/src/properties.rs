@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn alter_changes_what_has_no_effect_on_data() {
+    fn alter_accepts_properties_that_do_not_affect_data() {
         assert_eq!(for_alter(&properties(&[("dynamic_partition.enable", "false")])), Ok(()));
         assert_eq!(for_alter(&properties(&[("colocate_with", "")])), Ok(()));
         assert!(for_alter(&properties(&[("in_memory", "")])).unwrap_err().message().contains("in_memory"));
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn some_must_fit_the_table() {
+    fn some_properties_are_checked_against_the_schema() {
         let schema = |model| Schema {
             columns: ["k", "v"].map(|name| coffer_table::Column::new(name, coffer_table::ColumnType::Int)).to_vec(),
             model,
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gives_what_does_nothing_is_told() {
+    fn properties_without_effect_give_a_warning() {
         let kept = properties(&[("storage_format", "V2"), ("compression", "zstd"), ("colocate_with", "g")]);
         let told = without_effect(&kept, false).unwrap();
         assert_eq!(told, "stored, but without effect in Coffer: properties compression, storage_format");

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_print_as_operators_know_them() {
+    fn times_sizes_and_percentages_are_formatted_for_show() {
         assert_eq!(time(0), "NULL");
         assert_eq!(time(1_709_168_523_999), "2024-02-29 01:02:03");
         for (bytes, text) in [(0, "0.000 "), (17, "17.000 B"), (1_536, "1.500 KB"), (5 << 30, "5.000 GB")] {

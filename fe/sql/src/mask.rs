@@ -316,7 +316,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_text_panics(sql in r#"(SET PASSWORD|CREATE USER|secret_key|IDENTIFIED BY|[a-z;?'"`\\#*/!@=(), \n-]|://|é|\PC){0,40}"#) {
+        fn arbitrary_input_does_not_panic(sql in r#"(SET PASSWORD|CREATE USER|secret_key|IDENTIFIED BY|[a-z;?'"`\\#*/!@=(), \n-]|://|é|\PC){0,40}"#) {
             let found = secrets(&sql);
             prop_assert!(found.windows(2).all(|pair| pair[0].end <= pair[1].start));
             masked_head(&sql, 7);

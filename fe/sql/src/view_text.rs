@@ -179,7 +179,7 @@ mod tests {
     use coffer_fe_meta::catalog::view::View;
 
     #[test]
-    fn a_view_moves_with_its_database_and_leaves_others_and_texts_alone() {
+    fn moving_a_view_leaves_other_databases_and_string_literals_unchanged() {
         let query = "SELECT `a`.`t`.`x`, 'a.t', b.t.y FROM `a`.`t` JOIN b.t ON a.t.x = b.t.x WHERE a.x = 1";
         let moved = in_database(query, "a", "c").unwrap();
         assert_eq!(moved, "SELECT `c`.`t`.`x`, 'a.t', b.t.y FROM `c`.`t` JOIN b.t ON `c`.t.x = b.t.x WHERE a.x = 1");
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_that_was_elsewhere_is_the_same_when_it_comes_back() {
+    fn a_view_moved_away_and_back_compares_equal() {
         let query = "SELECT p, count(*) AS c FROM x.t GROUP BY p";
         let back = in_database(&in_database(query, "x", "y").unwrap(), "y", "x").unwrap();
         assert_ne!(back, query);

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_columns_are_named() {
+    fn errors_name_the_unknown_column() {
         let error = apply(set(), &only("colour", RowOperator::Equal, "red")).unwrap_err();
         assert_eq!(error.number(), 1054);
         assert!(error.message().contains("colour"));

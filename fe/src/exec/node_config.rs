@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn all_or_those_named_are_meant() {
+    fn targets_all_nodes_or_the_named_ones() {
         let state = sample::state();
         let all = chosen(&state, &asked(false, &[])).unwrap();
         assert_eq!(all.len(), state.backends.len());
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_some_did_not_make_says_who_did() {
+    fn partial_failure_lists_the_changed_nodes() {
         let nodes = ["a:1".to_owned(), "b:1".to_owned()];
         assert!(changed("backend", &nodes, vec![Ok(vec![]), Ok(vec![])]).is_ok());
         let some = changed("backend", &nodes, vec![Ok(vec![]), Err(Error::timeout("b is away"))]).unwrap_err();

@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_come_work_and_go() {
+    fn connection_lifecycle_is_tracked() {
         let processes = Processes::default();
         processes.open(1, "h");
         processes.update(1, "root", Some("db"), Some(&"x".repeat(5_000)));

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_named_is_found_or_told_why_not() {
+    fn find_returns_the_entry_or_explains_why_not() {
         let mut state = sample::state();
         let (db, table, p1) = {
             let database = state.find_database("db").unwrap();

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_statement_in_the_same_database_is_given_again() {
+    fn request_id_is_reused_only_for_the_same_statement_and_database() {
         let mut session = Session::new(1, "root", "h");
         let unclear = |database: Option<&str>| {
             let (text, request) = ("DROP TABLE t".to_owned(), "r".to_owned());

@@ -119,7 +119,7 @@ mod tests {
     use coffer_fe_sql::names;
 
     #[test]
-    fn what_only_the_leader_uses_is_shown_as_it_is_there() {
+    fn leader_only_options_show_the_leaders_values() {
         let set = |rows: [[&str; 6]; 2]| {
             let mut set = RowSet::new(["Key", "Value", "Type", "IsMutable", "MasterOnly", "Comment"]);
             rows.into_iter().for_each(|row| set.push(row));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_as_long_as_is_said() {
+    fn reported_name_limits_match_the_enforced_ones() {
         let name = |characters: usize| "x".repeat(characters);
         assert!(names::check_table(&name(NAME_CHARACTERS.0)).is_ok() && names::check_table(&name(65)).is_err());
         assert!(names::check_label(&name(NAME_CHARACTERS.1)).is_ok() && names::check_label(&name(129)).is_err());

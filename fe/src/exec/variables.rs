@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_is_read_back() {
+    fn set_values_are_read_back() {
         let changed =
             session(&[("AUTOCOMMIT", "off"), ("sql_mode", "TRADITIONAL"), ("@x", "7"), ("wait_timeout", " 9 ")])
                 .unwrap();
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_would_not_be_followed_are_refused() {
+    fn unsupported_settings_are_refused() {
         for value in ["ANSI_QUOTES", "STRICT_TRANS_TABLES,ansi", "concat(@@sql_mode, ',NO_BACKSLASH_ESCAPES')"] {
             let error = session(&[("sql_mode", value)]).unwrap_err();
             assert_eq!(error.kind(), coffer_fe_meta::error::ErrorKind::NotSupported, "{value}");
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_process_is_shows_the_same_everywhere() {
+    fn process_variables_are_shown_consistently() {
         let mut session = Session::new(1, "root", "h");
         let listen = ([127, 0, 0, 1], 4_711).into();
         let config = Config { mysql_listen: listen, wait_timeout_s: 77, ..Config::default() };
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_says_how_long_it_may_be_idle() {
+    fn wait_timeout_sets_the_idle_limit() {
         let limit = |pairs: &[(&str, &str)]| idle_limit(&session(pairs).unwrap());
         assert_eq!(limit(&[]), None);
         assert_eq!(limit(&[("wait_timeout", "60")]), Some(Duration::from_secs(60)));
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_limit_counts() {
+    fn the_shorter_timeout_applies() {
         let limit = |pairs: &[(&str, &str)]| time_limit(&session(pairs).unwrap());
         let seconds = |number| Some((QUERY_TIMEOUT, Duration::from_secs(number)));
         let both = [("query_timeout", "2"), ("max_execution_time", "1500")];

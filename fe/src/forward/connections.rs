@@ -71,7 +71,7 @@ mod tests {
     use coffer_fe_meta::error::ErrorKind;
 
     #[test]
-    fn who_knows_the_connection_answers_and_who_is_silent_is_named() {
+    fn kill_returns_the_owners_reply_or_names_unreachable_frontends() {
         let unknown = || Error::not_found("Unknown thread id: 7").numbered(number::UNKNOWN_THREAD);
         let from = |answer| ("h:1".to_owned(), answer);
         let done = || Ok(Answer::Done(Done::default()));

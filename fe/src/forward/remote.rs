@@ -171,7 +171,7 @@ mod tests {
     use coffer_proto::status::to_wire;
 
     #[test]
-    fn errors_keep_kind_text_and_number_and_say_whether_to_try_again() {
+    fn errors_keep_kind_text_number_and_retryability() {
         let told = |error: &Error, not_begun| v1::ForwardError {
             error: Some(to_wire(error)),
             number: u32::from(error.number()),

@@ -207,7 +207,7 @@ mod tests {
     use coffer_fe_sql::parse;
 
     #[test]
-    fn every_kind_of_statement_has_its_place() {
+    fn every_kind_of_statement_is_routed() {
         let cases: [(Place, &[&str]); 4] = [
             (Place::Connections, &["KILL 7", "KILL QUERY 7", "SHOW FULL PROCESSLIST"]),
             (
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_may_be_content_with_what_is_here() {
+    fn a_session_may_allow_stale_reads() {
         let mut session = Session::new(1, "root", "h");
         assert!(wants_newest(&session));
         session.variables.insert(CONSISTENT_READS.to_owned(), "0".to_owned());

@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_delete_whose_leader_was_lost_halfway_is_not_taken_for_done() {
+    async fn a_delete_interrupted_by_leader_loss_is_not_reported_as_done() {
         let (loads, meta) = loads(1).await;
         let none = || (Predicate { conditions: Vec::new() }, (0, 0));
         let request = || Request::new("r");

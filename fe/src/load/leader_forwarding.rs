@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leader_passes_nothing_on_and_a_mark_stays() {
+    fn the_leader_does_not_forward_and_the_forwarded_mark_is_kept() {
         let meta = Meta::in_memory();
         assert!(leader(&meta, &Request::new(1)).unwrap().is_none());
         let mut request = Request::new(1);

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_recycle_bin_is_published_too() {
+    fn objects_in_the_recycle_bin_are_published_too() {
         let mut state = state(table(&[(1, &[10]), (2, &[20])], &[1]));
         let transaction = committed(5, 9, &[(1, 3), (2, 3)]);
         let whole = Publication::new(&state, &transaction);
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_that_is_behind_gets_what_it_missed() {
+    fn a_lagging_backend_gets_the_missed_loads() {
         let mut table = table(&[(1, &[10]), (2, &[20])], &[1, 2]);
         table.partitions.values_mut().for_each(|partition| partition.visible_version = 3);
         let mut state = state(table);

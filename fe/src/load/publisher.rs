@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_told_apart() {
+    fn task_results_are_classified() {
         let (away, gap, disk) = (Error::unavailable("away"), Error::conflict("gap"), Error::no_space("full"));
         let first = HashSet::from([TabletId(0)]);
         assert_eq!(judge(Ok(None)), Verdict::Done(HashSet::new()));

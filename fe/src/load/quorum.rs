@@ -72,12 +72,12 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_of_each_count() {
+    fn majority_for_each_replica_count() {
         assert_eq!([1, 2, 3, 4, 5].map(majority), [1, 2, 2, 3, 3]);
     }
 
     #[test]
-    fn touched_tablets_need_a_majority_and_the_rest_is_named() {
+    fn touched_tablets_need_a_majority_and_missed_backends_are_listed() {
         let table = table(&[(1, &[10, 11]), (2, &[20])], &[1, 2, 3]);
         let verdict = decide(&table, &[written(10, 5, &[1, 2]), written(20, 1, &[1, 2, 3]), written(11, 0, &[])]);
         let verdict = verdict.unwrap();
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_strangers_and_lost_tablets_fail() {
+    fn a_minority_unknown_backends_and_lost_tablets_fail() {
         let table = table(&[(1, &[10])], &[1, 2, 3]);
         for backends in [&[1][..], &[], &[1, 1], &[1, 7]] {
             let error = decide(&table, &[written(10, 1, backends)]).unwrap_err();

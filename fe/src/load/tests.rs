@@ -89,7 +89,7 @@ async fn only_a_load_with_a_request_id_needs_a_coordinator() {
 }
 
 #[tokio::test]
-async fn what_cannot_begin_says_why() {
+async fn a_rejected_begin_gives_the_reason() {
     let (loads, _) = loads(1).await;
     let wrong = |change: fn(&mut Begin)| {
         let mut begin = begin("l");
@@ -124,7 +124,7 @@ async fn a_majority_commits_and_becomes_visible_when_published() {
 }
 
 #[tokio::test]
-async fn a_minority_aborts_and_a_slow_publish_says_so() {
+async fn a_minority_aborts_and_a_slow_publish_is_reported() {
     let (loads, meta) = loads(1).await;
     let plan = loads.begin(&begin("minority")).await.unwrap();
     assert_eq!(loads.finish(&finish(&plan, 1)).await.unwrap_err().kind(), ErrorKind::Unavailable);
@@ -170,7 +170,7 @@ async fn loads_need_a_login_and_the_right_to_load() {
 }
 
 #[tokio::test]
-async fn without_backends_nobody_takes_a_load() {
+async fn a_load_fails_without_backends() {
     let config = Arc::new(Config::default());
     let backends = Backends::disconnected(Arc::clone(&config));
     let meta = Meta::in_memory();

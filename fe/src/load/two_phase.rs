@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_load_is_committed_in_two_halves_by_id_or_label_once() {
+    async fn a_two_phase_load_commits_once_by_id_or_label() {
         let (loads, meta) = loads(1).await;
         let plan = loads.begin(&begin("one")).await.unwrap();
         let id = plan.transaction_id;

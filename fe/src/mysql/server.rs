@@ -191,7 +191,7 @@ mod tests {
     use super::number;
 
     #[test]
-    fn no_two_frontends_number_connections_alike() {
+    fn connection_ids_differ_between_frontends() {
         // The first frontend counts from one.
         assert_eq!((number(1, 1), number(1, 70_000), number(0, 1)), (1, 70_000, 1));
         assert_eq!((number(2, 1), number(16, 1), number(17, 1)), ((1 << 28) + 1, (15 << 28) + 1, 1));

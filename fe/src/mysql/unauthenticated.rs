@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_the_most_places_gives_one_back() {
+    fn the_origin_with_the_most_connections_is_evicted_first() {
         let arrivals = Arrivals::default();
         let silent = |last: u16| IpAddr::from([0x2001, 0xdb8, 0, 1, 0, 0, 0, last]);
         let other = arrivals.came(0, IpAddr::from([10, 0, 0, 1]));

@@ -85,7 +85,7 @@ fn garbage() -> impl Strategy<Value = Vec<u8>> {
 }
 
 #[test]
-fn no_bytes_stop_the_server() {
+fn arbitrary_bytes_do_not_stop_the_server() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let port = runtime.block_on(port());
     let mut runner = TestRunner::default();

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_reads_back_and_has_one_spelling() {
+    fn text_round_trips_and_has_one_canonical_form() {
         let sum = Checksum::of(b"abc");
         let text = sum.to_string();
         assert_eq!(text, "6437b3ac38465133ffb63b75273a8db548c558465d79db03fd359c6cd5bd9d85");

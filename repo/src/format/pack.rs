@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_and_every_cut_is_seen() {
+    fn every_bit_flip_and_truncation_is_detected() {
         let pack = sample(&[b"abc", b"defg"]);
         for at in 0..pack.len() {
             for bit in 0..8 {

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn litter_is_told_from_renamed_snapshots() {
+    fn litter_is_distinguished_from_renamed_snapshots() {
         let litter =
             ["leases/.DS_Store", "Thumbs.db", ".___ss_a", "__ss_a/.__info_x.crc", "__ss_a_$folder$", "@eaDir/__ss_a"];
         assert!(litter.into_iter().all(is_litter));

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn folders_of_repositories_are_told_from_others() {
+    async fn repository_folders_are_distinguished_from_others() {
         let store = MemoryStore::new();
         assert!(repositories_at(&store).await.unwrap().is_empty());
         let objects = ["__coffer_repository_b/x", "__coffer_repository_a/y/z", "else/x", "__coffer_repository_c"];

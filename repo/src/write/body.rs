@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn rotten_cut_grown_and_missing_files_end_the_body() {
+    async fn corrupt_truncated_grown_and_missing_files_fail_the_body() {
         let dir = tempfile::tempdir().unwrap();
         let good = file(dir.path(), "good", b"abc");
         for (name, content) in [("rotten", &b"abx"[..]), ("cut", b"ab"), ("grown", b"abcd")] {

@@ -201,7 +201,7 @@ async fn a_repair_keeps_readable_bytes_that_no_readable_manifest_names() {
 }
 
 #[tokio::test]
-async fn known_damage_outlives_a_time_of_unreadable_references() {
+async fn known_damage_is_kept_while_references_are_unreadable() {
     let fixture = Fixture::new(false).await;
     for unreadable in ["__ss_s2/__manifest_", "__ss_s2/__info_"] {
         let store = store_of(&flipped(&fixture, 2, &[20])).await;
@@ -248,7 +248,7 @@ mod golden {
     }
 
     #[tokio::test]
-    async fn they_are_still_read() {
+    async fn the_global_snapshot_and_health_record_are_still_read() {
         let repository = Repository::open(store(), "golden").await.unwrap();
         let info = repository.read_info(&id("accounts")).await.unwrap();
         assert_eq!((info.format, repository.read_global::<Vec<u32>>(&info).await.unwrap()), (4, vec![1, 2]));

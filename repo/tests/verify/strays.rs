@@ -121,7 +121,7 @@ async fn a_renamed_or_moved_snapshot_keeps_its_packs_and_is_reported() {
 }
 
 #[tokio::test]
-async fn a_snapshot_whose_info_is_away_keeps_its_packs_through_the_drop_of_another() {
+async fn a_snapshot_with_a_missing_info_keeps_its_packs_when_another_is_dropped() {
     let fixture = Fixture::new(false).await;
     let disk = Disk::of(&fixture).await;
     let (info, away) = (disk.info("s1"), disk.dir.path().join("away"));
@@ -149,7 +149,7 @@ async fn a_renamed_info_keeps_its_packs_and_is_reported() {
 }
 
 #[tokio::test]
-async fn a_folder_that_cannot_be_listed_and_an_info_that_is_listed_but_not_found_protect() {
+async fn unlistable_folders_and_listed_but_missing_infos_protect_packs() {
     let fixture = Fixture::new(false).await;
     for (operation, part, error) in
         [("list", "__ss_s1", Error::denied("no")), ("get", "__ss_s1/__info", Error::not_found("no"))]
@@ -176,7 +176,7 @@ async fn a_partial_repair_does_not_overwrite_a_block_that_may_come_back() {
 }
 
 #[tokio::test]
-async fn links_are_followed_and_broken_ones_protect() {
+async fn links_are_followed_and_broken_links_protect_packs() {
     let fixture = Fixture::new(false).await;
     let disk = Disk::of(&fixture).await;
     let job = format!("packs/{}", fixture.pack(1).0.prefix());
@@ -242,7 +242,7 @@ async fn holds_and_leases_behind_a_broken_link_protect() {
 }
 
 #[tokio::test]
-async fn litter_blocks_nothing() {
+async fn unrelated_files_block_nothing() {
     for fixture in [Fixture::new(false).await, Fixture::new(true).await] {
         let disk = Disk::of(&fixture).await;
         for folder in
@@ -267,7 +267,7 @@ async fn litter_blocks_nothing() {
 }
 
 #[tokio::test]
-async fn known_damage_outlasts_the_time_in_which_its_snapshot_is_unreadable() {
+async fn known_damage_is_kept_while_its_snapshot_is_unreadable() {
     let fixture = Fixture::new(false).await;
     let disk = Disk::of(&fixture).await;
     fs::remove_file(disk.dir.path().join(fixture.pack(2).1)).unwrap();

@@ -81,7 +81,7 @@ mod tests {
 
     /// Uses the check values from the Catalogue of Parametrised CRC Algorithms.
     #[test]
-    fn sums_are_those_of_the_standards_in_one_piece_or_several() {
+    fn one_shot_and_incremental_checksums_match_the_standard_values() {
         for (algorithm, check) in [(&CRC_32_ISO_HDLC, 0xcbf4_3926), (&CRC_32_ISCSI, 0xe306_9283)] {
             let crc = Crc::<u32, Table<16>>::new(algorithm);
             assert_eq!(crc.checksum(b"123456789"), check);

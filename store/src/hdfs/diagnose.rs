@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_block_tells_the_datanodes() {
+    fn datanodes_are_taken_from_the_last_block() {
         let node = |port| DatanodeInfo {
             id: Some(DatanodeId { ip_addr: "10.0.0.1".to_owned(), host_name: "dn".to_owned(), xfer_port: port }),
             remaining: 7,
@@ -349,12 +349,12 @@ mod tests {
     }
 
     #[test]
-    fn requests_say_their_operation_although_it_is_0() {
+    fn requests_encode_the_operation_even_when_it_is_0() {
         assert_eq!(header(b"c", -3), [11, 8, 2, 16, 0, 24, 5, 34, 1, b'c', 40, 1]);
     }
 
     #[tokio::test]
-    async fn a_datanode_that_is_reached_by_name_only_gets_that_advice() {
+    async fn a_datanode_reachable_only_by_name_gets_hostname_advice() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let xfer_port = u32::from(listener.local_addr().unwrap().port());
         let (hangs, hang) = tokio::sync::oneshot::channel::<()>();

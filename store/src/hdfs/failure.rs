@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn each_failure_has_its_kind_and_says_what_to_do() {
+    fn each_failure_has_the_right_kind_and_advice() {
         use ErrorKind::{
             AlreadyExists, Corrupt, Denied, Invalid, NoSpace, NotFound, NotSupported, Timeout, Unavailable,
         };
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_may_be_a_nameservice_gets_that_advice() {
+    fn a_possible_nameservice_gets_nameservice_advice() {
         let error =
             failed("look", &cluster("hdfs://ns/"), io(io::ErrorKind::Other, "failed to lookup address information"));
         assert!(error.message().contains("dfs.nameservices"), "{error}");

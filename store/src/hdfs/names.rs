@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_comes_back_and_ordinary_ones_stay() {
+    fn names_round_trip_and_ordinary_names_are_unchanged() {
         for name in ["a", "a b/ü", "per%2Fcent", "100%", "%25", "%3a", "%252F"] {
             assert_eq!(encoded(name), name);
             assert_eq!(decoded(name), name);

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_error_of_the_body_stays() {
+    async fn a_body_error_is_sticky() {
         let body = stream::iter([Ok(Bytes::from("a")), Err(Error::conflict("cause"))]).boxed();
         let mut replay = Replay::new(body, &Budget::new(1 << 10));
         assert_eq!(read(&mut replay).await.unwrap_err().message(), "cause");

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_location_is_looked_through_once_a_day_and_a_long_one_in_steps() {
+    fn locations_are_swept_daily_and_large_ones_in_steps() {
         let start = Instant::now();
         let at = |minutes: u64| start + Duration::from_secs(60 * minutes);
         let mut rounds = Rounds::default();

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_files_count_the_later_wins_and_variables_are_replaced() {
+    fn both_files_are_merged_and_variables_are_expanded() {
         let dir = tempfile::tempdir().unwrap();
         assert!(read(dir.path()).unwrap().is_empty());
         let site = |name: &str, body: &str| {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_understood_is_named() {
+    fn parse_errors_name_the_file() {
         let dir = tempfile::tempdir().unwrap();
         for (body, says) in [("<configuration>", "no XML"), ("<other/>", "no <configuration>")] {
             std::fs::write(dir.path().join("hdfs-site.xml"), body).unwrap();

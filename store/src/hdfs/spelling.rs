@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_that_are_almost_right_are_found_and_others_left_alone() {
+    fn only_near_misses_get_a_suggestion() {
         for (name, wanted) in [
             ("dfs.replicaton", "dfs.replication"),
             ("dfs.replication.", "dfs.replication"),

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_walk_goes_on_with_the_folder_where_it_stopped() {
+    fn a_walk_resumes_at_the_folder_where_it_stopped() {
         let cases: [(Side, &[&str]); 3] = [
             (Side::Before, &["/r/a", "/r/a/z", "/r/b/a", "/r/ü"]),
             (Side::Towards, &["/r", "/r/b", "/r/b/m", "/r/b/m/x"]),

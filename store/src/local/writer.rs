@@ -95,7 +95,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn only_a_writer_that_is_surely_dead_is_called_so() {
+    fn a_writer_counts_as_dead_only_when_certain() {
         let own = OWN.clone().unwrap();
         assert_eq!(Writer::parse(&name()), Some(own.clone()));
         assert!(!is_left(&name(), None), "this process lives");

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_next_one_is_asked_and_remembered() {
+    async fn fail_over_moves_to_the_next_broker_and_keeps_it() {
         let brokers = brokers(3);
         let refused = || Err(Status::unavailable("connection refused"));
         let script = Script::new(vec![refused(), Ok(1), Ok(2)]);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_broker_without_memory_sends_on_and_in_the_end_one_waits_in_turn() {
+    async fn busy_brokers_are_skipped_until_all_are_busy_and_one_queues() {
         let refused = Err(Status::unavailable("refused"));
         let script = Script::new(vec![Err(busy("no memory")), refused, Err(busy("no memory")), Ok(1)]);
         assert_eq!(script.play(&brokers(3), true).await.unwrap(), (1, "broker 127.0.0.1:1".to_owned()));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_on_its_way_outlives_pings_that_get_no_answer() {
+    fn an_upload_in_progress_survives_a_few_missed_pings() {
         let mut watch = Watch::default();
         assert!(watch.gives_up(false, 0), "another broker can be asked at once");
         let mut watch = Watch::default();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_closed_port_is_told_from_silence() {
+    async fn a_closed_port_is_distinguished_from_an_unresponsive_broker() {
         let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let broker = Broker::open(&closed.to_string()).unwrap();
         let status = broker.pings.clone().ping(PingRequest::default()).await.unwrap_err();
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_broker_answers_is_its_answer_and_the_next_try_goes_to_another() {
+    async fn a_broker_error_is_returned_and_the_retry_uses_another_broker() {
         let anew = || Brokers { location: "s3://walled-off".to_owned(), ..brokers(2) };
         let down = || Err(to_status(&Error::unavailable("s3 is down")));
         let script = Script::new(vec![down(), Ok(1), Ok(2), down(), Ok(3)]);

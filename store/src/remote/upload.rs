@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_framed_and_summed() {
+    async fn a_body_is_framed_and_checksummed() {
         let bytes: Vec<u8> = (0..MESSAGE_BYTES + 3).map(|at| at as u8).collect();
         let upload = Upload::new(body::from_bytes(bytes.clone()));
         assert_eq!(upload.sent(), 0);

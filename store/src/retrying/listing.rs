@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_entry_comes_once_in_whatever_order() {
+    async fn every_entry_is_yielded_once_regardless_of_order() {
         let gone = || Err(Error::unavailable("the broker died"));
         let all = listed(vec![vec![Ok("a"), Ok("b"), gone()], vec![Ok("c"), Ok("b"), gone()], vec![Ok("d"), Ok("a")]]);
         assert_eq!(all.await.unwrap(), ["a", "b", "c", "d"]);

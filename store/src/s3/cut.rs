@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_is_cut_at_exact_sizes() {
+    async fn a_body_is_split_at_exact_sizes() {
         for chunks in [&["ab", "", "cdefgh", "i"][..], &["abcdefghi"], &["", "abc", "def", "g", "h", "i", ""]] {
             for expected in [0, 2, 3, 99] {
                 let mut cut = cut(chunks);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn room_grows_only_by_what_is_free_and_is_charged_whole() {
+    async fn the_reservation_grows_only_into_free_memory_and_is_fully_charged() {
         const MIB: usize = 1 << 20;
         let budget = Budget::new(32 << 20);
         let mut room = Room::take(&budget, 8 * MIB).await;

@@ -352,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_where_nobody_has_credentials_access_is_denied() {
+    fn only_absent_credentials_count_as_denied() {
         let nobody =
             "the credential provider was not enabled: no credentials found in chain. Attempted: Environment: not set";
         assert_eq!(without_credentials(nobody).0, ErrorKind::Denied);
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_come_before_statuses() {
+    fn error_codes_take_precedence_over_statuses() {
         for (code, status, wanted) in [
             ("NoSuchKey", 404, ErrorKind::NotFound),
             ("", 404, ErrorKind::NotFound),
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_was_cut_on_the_way_is_sent_again() {
+    fn a_truncated_request_body_is_retried() {
         assert!(kind("IncompleteBody", 400).is_transient() && !kind("InvalidArgument", 400).is_transient());
     }
 }

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_objects_are_as_quick_to_fail_as_requests_without_bytes() {
+    fn small_bodies_time_out_as_fast_as_empty_requests() {
         const STALL: Duration = Duration::from_secs(60);
         let limits = [0, 512 << 10, 1 << 20, 1 << 30].map(|bytes| standstill(bytes, STALL));
         assert_eq!(limits, [8, 38, 68, 68].map(Duration::from_secs));

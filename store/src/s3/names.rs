@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_one_property_are_known_as_such() {
+    fn aliases_of_a_property_are_recognised() {
         assert!(same_property("AWS_ACCESS_KEY", "s3.access_key") && same_property("s3.endpoint", "bos_endpoint"));
         assert!(same_property("fs.cosn.userinfo.secretId", "cos.access_key"));
         assert!(!same_property("s3.access_key", "s3.secret_key") && !same_property("x", "x"));

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn no_part_is_larger_than_half_of_the_memory_and_what_does_not_fit_is_known_before() {
+    fn parts_use_at_most_half_the_budget_and_oversized_objects_are_detected_early() {
         const HALF: u64 = 32 << 20;
         let of = |bytes: u64| Sizes::new(Some(bytes), SMALLEST, 2 * HALF);
         let most = HALF * MOST_PARTS;

@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_all_ages_mean_the_same() {
+    fn old_and_new_property_names_are_equivalent() {
         for properties in [
             [("s3.endpoint", "http://h:9"), ("s3.access_key", "a"), ("s3.secret_key", "s"), ("s3.session_token", "t")],
             [("AWS_ENDPOINT", "http://h:9/"), ("AWS_ACCESS_KEY", "a"), ("AWS_SECRET_KEY", "s"), ("AWS_TOKEN", "t")],
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_setting() {
         let keys = [("s3.endpoint", "h"), ("s3.access_key", "a"), ("s3.secret_key", "s")];
         let with = |key, value| [&keys[..], &[(key, value)]].concat();
         for (location, properties, kind, says) in [
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn regions_come_from_properties_hosts_and_the_surroundings() {
+    fn regions_come_from_properties_hosts_and_the_environment() {
         let region = |properties: &[(&str, &str)], variable: Option<&str>| {
             let properties = properties.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
             let spec = StorageSpec { location: "s3://b".to_owned(), properties, ..StorageSpec::default() };
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn bos_is_s3_on_a_host_of_its_own() {
+    fn bos_endpoints_map_to_their_s3_hosts() {
         let keys = [("bos_endpoint", "http://bj.bcebos.com"), ("bos_accesskey", "a"), ("bos_secret_accesskey", "s")];
         let settings = parse("bos://bucket/path/to", &keys).unwrap();
         assert_eq!(settings.endpoint.as_deref(), Some("http://s3.bj.bcebos.com"));
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_endpoint_is_that_of_amazon() {
+    fn an_empty_endpoint_means_aws() {
         let pairs =
             [("AWS_ENDPOINT", ""), ("AWS_ACCESS_KEY", "a"), ("AWS_SECRET_KEY", "s"), ("AWS_REGION", "eu-west-1")];
         let settings = parse("s3://bucket_name/test", &pairs).unwrap();

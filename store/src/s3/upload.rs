@@ -443,7 +443,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects_of_every_size_have_a_second_try_when_a_line_falls_silent() {
+    fn objects_of_every_size_are_retried_after_a_stall() {
         for bytes in [0, 1, FEW_BYTES, FEW_BYTES + 1, 16 << 10, 300 << 10, 1 << 20, 8 << 20] {
             let (policy, limit) = patience(bytes);
             let two = standstill(bytes, STALL) * 2 + policy.ceiling(2);

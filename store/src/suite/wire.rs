@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_passes_cuts_garbles_and_heals() {
+    async fn the_proxy_forwards_cuts_corrupts_and_heals() {
         let (wire, mut client) = echo().await;
         assert_eq!(said(&mut client, "hello").await, "hello");
         wire.arm(Way::Up, 2, Harm::Garble);

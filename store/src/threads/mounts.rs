@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_lies_on_the_deepest_mount_above_it() {
+    fn a_path_belongs_to_its_deepest_mount() {
         let table = "22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw\n\
                      30 22 0:44 / /backup rw shared:7 - nfs4 nas:/a rw\n\
                      31 30 0:45 / /backup/far\\040away rw - nfs4 nas:/b rw\n";

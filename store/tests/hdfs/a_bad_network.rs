@@ -20,8 +20,8 @@ fn store(namenode: &str) -> Result<Arc<dyn Store>> {
 /// The DataNode's host name leads to the proxy, while its IP address bypasses it. A fault that fires therefore proves
 /// that the name is used.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn between_here_and_the_datanode_costs_no_byte() -> Result<()> {
-    let test = "store hdfs::a_bad_network::between_here_and_the_datanode_costs_no_byte";
+async fn datanode_network_faults_lose_no_data() -> Result<()> {
+    let test = "store hdfs::a_bad_network::datanode_network_faults_lose_no_data";
     let Some(hdfs) = Hdfs::start(test, "simple --set dfs.datanode.hostname=127.0.0.2")? else { return Ok(()) };
     let datanode = hdfs.fact("dn1");
     let wire = Arc::new(Wire::between(&datanode.replace("127.0.0.1", "127.0.0.2"), datanode).await?);
@@ -30,8 +30,8 @@ async fn between_here_and_the_datanode_costs_no_byte() -> Result<()> {
 
 /// The NameNode may apply a call, especially a rename, whose response is then lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn between_here_and_the_namenode_loses_answers_and_no_object() -> Result<()> {
-    let test = "store hdfs::a_bad_network::between_here_and_the_namenode_loses_answers_and_no_object";
+async fn lost_namenode_responses_lose_no_object() -> Result<()> {
+    let test = "store hdfs::a_bad_network::lost_namenode_responses_lose_no_object";
     let Some(hdfs) = Hdfs::shared(test)? else { return Ok(()) };
     let wire = Arc::new(Wire::to(hdfs.fact("nn1")).await?);
     Suite::new(store(wire.address())?, "suite").only("lost_answer").wire(wire, false).run().await

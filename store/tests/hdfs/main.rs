@@ -61,8 +61,8 @@ async fn names(store: &dyn Store) -> Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hdfs_keeps_the_contract() -> Result<()> {
-    let Some(hdfs) = &Hdfs::start("hdfs_keeps_the_contract", THREE_DATANODES)? else { return Ok(()) };
+async fn hdfs_passes_the_contract_suite() -> Result<()> {
+    let Some(hdfs) = &Hdfs::start("hdfs_passes_the_contract_suite", THREE_DATANODES)? else { return Ok(()) };
     // The big object spans several blocks. Smaller blocks would be flaky: HDFS allocates a block only after the
     // second-to-last one is reported, and a busy DataNode may report too late.
     let properties = [("username", "root"), ("dfs.replication", "1"), ("dfs.blocksize", "16m")];
@@ -85,8 +85,8 @@ async fn hdfs_keeps_the_contract() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_datanode_that_dies_under_a_write_costs_no_byte() -> Result<()> {
-    let Some(hdfs) = &Hdfs::start("a_datanode_that_dies_under_a_write_costs_no_byte", THREE_DATANODES)? else {
+async fn a_datanode_death_during_a_write_loses_no_data() -> Result<()> {
+    let Some(hdfs) = &Hdfs::start("a_datanode_death_during_a_write_loses_no_data", THREE_DATANODES)? else {
         return Ok(());
     };
     for replication in ["3", "1"] {
@@ -147,8 +147,8 @@ async fn a_datanode_that_dies_under_a_write_costs_no_byte() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_goes_on_at_another_replica() -> Result<()> {
-    let Some(hdfs) = &Hdfs::start("a_read_goes_on_at_another_replica", THREE_DATANODES)? else { return Ok(()) };
+async fn a_read_fails_over_to_another_replica() -> Result<()> {
+    let Some(hdfs) = &Hdfs::start("a_read_fails_over_to_another_replica", THREE_DATANODES)? else { return Ok(()) };
     let store = store(hdfs, "/reading", &[("username", "root"), ("dfs.replication", "2")])?;
     let bytes = pattern(24 << 20);
     put_patiently(&*store, "object", || from_bytes(bytes.clone())).await?;
@@ -164,8 +164,10 @@ async fn a_read_goes_on_at_another_replica() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_say_who_what_and_what_to_do() -> Result<()> {
-    let Some(hdfs) = &Hdfs::start("refusals_say_who_what_and_what_to_do", "simple")? else { return Ok(()) };
+async fn rejections_name_the_user_the_cause_and_the_remedy() -> Result<()> {
+    let Some(hdfs) = &Hdfs::start("rejections_name_the_user_the_cause_and_the_remedy", "simple")? else {
+        return Ok(());
+    };
     hdfs.tell("web PUT /private op=MKDIRS&permission=700")?;
     hdfs.folder("/quota")?;
     hdfs.tell("admin -setSpaceQuota 1m /quota")?;
@@ -266,8 +268,8 @@ async fn a_datanode_that_cannot_be_reached_is_named_with_what_to_set() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn temporary_files_of_a_crash_go_a_week_later() -> Result<()> {
-    let Some(hdfs) = &Hdfs::shared("temporary_files_of_a_crash_go_a_week_later")? else { return Ok(()) };
+async fn abandoned_temporary_files_are_removed_after_a_week() -> Result<()> {
+    let Some(hdfs) = &Hdfs::shared("abandoned_temporary_files_are_removed_after_a_week")? else { return Ok(()) };
     let around = store(hdfs, "/left", &[("username", "root")])?;
     let now = coffer_stdx::time::now_ms();
     for (name, age_days) in [("old", 8), ("young", 6)] {
@@ -294,7 +296,7 @@ async fn temporary_files_of_a_crash_go_a_week_later() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sweeping_goes_on_after_what_it_may_not_remove_and_in_small_steps() -> Result<()> {
+async fn a_sweep_skips_forbidden_files_and_works_in_small_steps() -> Result<()> {
     let Some(hdfs) = &Hdfs::shared("sweeping_goes_on_after_what_it_may_not_remove")? else { return Ok(()) };
     hdfs.folder("/swept")?;
     let root = store(hdfs, "/swept", &[("username", "root")])?;
@@ -326,8 +328,8 @@ async fn sweeping_goes_on_after_what_it_may_not_remove_and_in_small_steps() -> R
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_put_given_up_leaves_no_temporary_file() -> Result<()> {
-    let Some(hdfs) = &Hdfs::shared("a_put_given_up_leaves_no_temporary_file")? else { return Ok(()) };
+async fn a_cancelled_put_leaves_no_temporary_file() -> Result<()> {
+    let Some(hdfs) = &Hdfs::shared("a_cancelled_put_leaves_no_temporary_file")? else { return Ok(()) };
     let store = store(hdfs, "/given-up", &[("username", "root")])?;
     store.put("kept", from_bytes("x"), ANY).await?;
     let (reached, mut waits) = tokio::sync::mpsc::channel(1);

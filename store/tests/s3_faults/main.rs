@@ -92,7 +92,7 @@ fn refusal(status: &str, code: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_service_that_asks_to_slow_down_is_asked_again() -> Result<()> {
+async fn throttled_requests_are_retried() -> Result<()> {
     let slow = refusal("503 Slow Down", "SlowDown");
     let (store, requests) = scripted(vec![slow.clone(), slow, answer("200 OK", "", "")]).await?;
     store.put("a", from_bytes("body"), PutOptions::default()).await?;
@@ -121,7 +121,7 @@ async fn refusals_have_the_right_kind_and_name_code_endpoint_and_bucket() -> Res
 }
 
 #[tokio::test]
-async fn a_lost_race_for_a_new_object_is_told() -> Result<()> {
+async fn losing_a_create_race_is_reported() -> Result<()> {
     let absent = answer("404 Not Found", "", "");
     let (store, requests) = scripted(vec![absent, refusal("412 Precondition Failed", "PreconditionFailed")]).await?;
     let options = PutOptions { create_new: true, length_hint: None };
@@ -135,7 +135,7 @@ async fn a_lost_race_for_a_new_object_is_told() -> Result<()> {
 const LOST: &str = "";
 
 #[tokio::test]
-async fn a_new_object_is_looked_for_again_when_the_service_is_busy_and_known_when_its_answer_got_lost() -> Result<()> {
+async fn create_new_retries_its_head_and_recognises_its_object_after_a_lost_response() -> Result<()> {
     let (busy, absent) = (answer("503 Slow Down", "", ""), answer("404 Not Found", "", ""));
     let exists = || refusal("412 Precondition Failed", "PreconditionFailed");
     let ours = || answer("200 OK", "x-amz-meta-coffer-put: {mark}\r\n", "");
@@ -152,7 +152,7 @@ async fn a_new_object_is_looked_for_again_when_the_service_is_busy_and_known_whe
 }
 
 #[tokio::test]
-async fn a_completion_whose_answer_got_lost_is_known_by_its_mark() -> Result<()> {
+async fn a_completion_with_a_lost_response_is_recognised_by_its_put_id() -> Result<()> {
     let stored = || answer("200 OK", "etag: \"e\"\r\n", "");
     let gone = || refusal("404 Not Found", "NoSuchUpload");
     let parts = [answer("200 OK", "", BEGUN), stored(), stored(), LOST.to_owned(), gone()];
@@ -172,7 +172,7 @@ async fn a_completion_whose_answer_got_lost_is_known_by_its_mark() -> Result<()>
 }
 
 #[tokio::test]
-async fn the_first_put_in_parts_sweeps_what_was_abandoned() -> Result<()> {
+async fn the_first_multipart_put_sweeps_abandoned_uploads() -> Result<()> {
     let stored = answer("200 OK", "etag: \"e\"\r\n", "");
     let upload = |key: &str, began: &str| {
         format!("<Upload><Key>{key}</Key><UploadId>left</UploadId><Initiated>{began}</Initiated></Upload>")
@@ -204,7 +204,7 @@ async fn the_first_put_in_parts_sweeps_what_was_abandoned() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_body_that_breaks_off_is_taken_up_where_it_broke() -> Result<()> {
+async fn an_interrupted_body_resumes_at_the_failed_offset() -> Result<()> {
     let broken = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 10\r\n\r\n0123".to_owned();
     let rest = answer("206 Partial Content", "content-range: bytes 4-9/10\r\n", "456789");
     let (store, requests) = scripted(vec![broken, rest]).await?;
@@ -214,7 +214,7 @@ async fn a_body_that_breaks_off_is_taken_up_where_it_broke() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_web_site_is_no_object_store() -> Result<()> {
+async fn a_web_site_endpoint_is_rejected() -> Result<()> {
     let page = answer("200 OK", "content-type: text/html\r\n", "<html><body>It works!</body></html>");
     let (store, _) = scripted(vec![page.clone(); 4]).await?;
     let listed: Result<Vec<_>> = async { store.list("").await?.try_collect().await }.await;
@@ -244,7 +244,7 @@ async fn an_upload_whose_body_fails_is_aborted() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_bucket_that_has_no_host_name_is_told_from_a_wrong_endpoint() -> Result<()> {
+async fn an_unresolvable_bucket_host_is_distinguished_from_a_wrong_endpoint() -> Result<()> {
     // Host names under `.invalid` never resolve.
     for (path_style, says) in [("false", "set use_path_style = true"), ("true", "check s3.endpoint")] {
         let (mut spec, _) = served(Vec::new(), &[("use_path_style", path_style)]).await?;
@@ -257,7 +257,7 @@ async fn a_bucket_that_has_no_host_name_is_told_from_a_wrong_endpoint() -> Resul
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_told_with_what_to_do() -> Result<()> {
+async fn errors_include_advice() -> Result<()> {
     let refused = |status: &str, headers: &str, code: &str| {
         let body = format!("<?xml version=\"1.0\"?><Error><Code>{code}</Code><Message>said so</Message></Error>");
         answer(status, headers, &body)
@@ -302,7 +302,7 @@ async fn what_is_wrong_is_told_with_what_to_do() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_service_that_never_answers_is_given_up_in_time() -> Result<()> {
+async fn an_unresponsive_service_times_out() -> Result<()> {
     let silent = TcpListener::bind("127.0.0.1:0").await?;
     let endpoint = format!("http://{}", silent.local_addr()?);
     let properties = [("s3.endpoint", endpoint.as_str()), ("s3.access_key", "k"), ("s3.secret_key", "s")];
@@ -337,7 +337,7 @@ const COMPLETED: &str =
     "<?xml version=\"1.0\"?><CompleteMultipartUploadResult><ETag>e</ETag></CompleteMultipartUploadResult>";
 
 #[tokio::test]
-async fn keys_that_expire_in_the_middle_of_an_object_are_named_and_it_is_given_up() -> Result<()> {
+async fn keys_that_expire_during_an_upload_are_reported_and_abort_it() -> Result<()> {
     let stored = answer("200 OK", "etag: \"e\"\r\n", "");
     let expired = refusal("400 Bad Request", "ExpiredToken");
     // The abort is refused as well, which must not hide the cause.
@@ -377,7 +377,7 @@ async fn no_memory_is_taken_for_a_part_that_never_comes() -> Result<()> {
 }
 
 #[tokio::test]
-async fn options_of_objects_go_with_every_way_to_make_one() -> Result<()> {
+async fn object_options_are_sent_on_every_write_path() -> Result<()> {
     let options = [
         ("s3.server_side_encryption", "aws:kms"),
         ("s3.kms_key_id", "k1"),
@@ -417,7 +417,7 @@ async fn options_of_objects_go_with_every_way_to_make_one() -> Result<()> {
 }
 
 #[tokio::test]
-async fn parts_are_tried_again_and_garbled_ones_sent_again() -> Result<()> {
+async fn failed_and_corrupted_parts_are_retried() -> Result<()> {
     let stored = answer("200 OK", "etag: \"e\"\r\n", "");
     let (store, requests) = scripted(vec![
         refusal("400 Bad Request", "BadDigest"),

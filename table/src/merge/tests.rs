@@ -128,7 +128,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn any_cut_into_loads_and_any_order_of_merging_gives_what_the_model_says(
+    fn any_split_into_loads_and_any_merge_order_matches_the_model(
         model in prop_oneof![Just(Model::Duplicate), Just(Model::Aggregate), Just(Model::Unique)],
         loaded in proptest::collection::vec(row_strategy(), 0..60),
         cuts in proptest::collection::vec((0_usize..60, any::<bool>(), 1_usize..9), 0..8),

@@ -126,7 +126,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_panics(text in r#"[\[\]{}:,"'\\ a1nul]{0,24}"#) {
+    fn arbitrary_input_does_not_panic(text in r#"[\[\]{}:,"'\\ a1nul]{0,24}"#) {
         printed(map(Text, array(record(&[("a", Text)]))), &text);
         printed(array(Text), &text);
     }

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_in_files_is_never_used_twice() {
+    fn a_stored_name_is_never_reused() {
         let mut one = schema(&["k", "v"]);
         assert_eq!((one.stored_name("V"), one.added("v")), ("V", None));
         one.drop_column(1);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_column_that_gets_its_name_back_has_no_past() {
+    fn renaming_a_column_back_clears_its_history() {
         let mut one = schema(&["k", "v"]);
         one.rename_column(1, "w");
         assert_eq!(one.past.columns.len(), 1);
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_take_each_others_files_when_they_store_columns_alike() {
+    fn tables_with_the_same_stored_columns_can_exchange_files() {
         let (mut here, mut there) = (schema(&["k", "v"]), schema(&["k"]));
         add(&mut there, "v", "7");
         there.past.changes = 4;

@@ -67,7 +67,7 @@ async fn the_tablet_limit_of_a_job_changes_at_run_time() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_takes_what_it_names() -> Outcome {
+async fn a_backup_contains_the_named_objects() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let mut sql = place(&cluster).await?;
     for (label, statement, wanted) in [
@@ -117,7 +117,7 @@ async fn a_backup_takes_what_it_names() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_backup_cannot_be_is_refused_with_the_known_numbers_and_texts() -> Outcome {
+async fn invalid_backups_fail_with_compatible_codes_and_messages() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let mut sql = place(&cluster).await?;
     sql.run("BACKUP SNAPSHOT d.taken TO r ON (b)").await?;

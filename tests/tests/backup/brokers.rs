@@ -58,7 +58,7 @@ async fn busy<'a>(cluster: &'a Cluster, operation: &str) -> anyhow::Result<&'a N
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_goes_on_when_its_broker_is_killed() -> Outcome {
+async fn a_job_continues_when_its_broker_is_killed() -> Outcome {
     let (cluster, mut sql, before) = loaded().await?;
     // Throttle the upload, so that the kill happens mid-transfer.
     sql.run(&limit("64K")).await?;
@@ -114,7 +114,7 @@ async fn a_job_goes_on_when_its_broker_is_killed() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_asked_to_stop_ends_what_it_does_for_a_job() -> Outcome {
+async fn a_stopping_broker_finishes_its_running_transfers() -> Outcome {
     let (cluster, mut sql, before) = loaded().await?;
     // Make the upload take a few seconds. Use the broker's own limit, because a stopping broker receives no others.
     sql.run("ADMIN SET BROKER CONFIG (\"max_upload_bytes_per_second\" = \"524288\")").await?;
@@ -137,7 +137,7 @@ async fn a_broker_that_is_asked_to_stop_ends_what_it_does_for_a_job() -> Outcome
 
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::print_stdout, reason = "the figures are for people")]
-async fn a_statement_goes_on_at_another_broker_when_one_stands_still() -> Outcome {
+async fn a_statement_fails_over_from_a_frozen_broker() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(2).start().await?;
     let mut sql = cluster.sql();
     let create = format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{}\"", cluster.location("r"));
@@ -156,7 +156,7 @@ async fn a_statement_goes_on_at_another_broker_when_one_stands_still() -> Outcom
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_broker_has_a_limit_of_its_own_for_what_it_reads() -> Outcome {
+async fn each_broker_has_its_own_download_limit() -> Outcome {
     let (cluster, mut sql, before) = loaded().await?;
     sql.run("BACKUP SNAPSHOT d.s TO r ON (t)").await?;
     sql.job_finished("SHOW BACKUP FROM d").await?;
@@ -272,7 +272,7 @@ async fn without_a_broker_a_limit_holds_for_all_backends_and_can_be_changed_for_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_port_where_no_broker_answers_is_told_with_the_right_one() -> Outcome {
+async fn a_wrong_broker_port_is_reported_with_the_correct_one() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
     let mut sql = cluster.sql();
     // Use a frontend's gRPC port and a broker's HTTP port.
@@ -290,7 +290,7 @@ async fn a_port_where_no_broker_answers_is_told_with_the_right_one() -> Outcome 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_lacks_the_mount_is_passed_over() -> Outcome {
+async fn a_broker_that_lacks_the_mount_is_skipped() -> Outcome {
     let cluster = Cluster::builder().backends(2).brokers(2).config("broker", "allow_null = true").start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;

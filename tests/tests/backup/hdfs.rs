@@ -105,8 +105,8 @@ async fn until_half_written(hdfs: &Hdfs, datanode: &str, since: SystemTime) -> O
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_goes_on_when_the_other_namenode_takes_over() -> Outcome {
-    let test = "hdfs::a_backup_goes_on_when_the_other_namenode_takes_over";
+async fn a_backup_survives_a_namenode_failover() -> Outcome {
+    let test = "hdfs::a_backup_survives_a_namenode_failover";
     let Some(hdfs) = Hdfs::start(test, "ha")? else { return Ok(()) };
     let (_cluster, mut sql, before) = loaded().await?;
     let properties = [
@@ -139,8 +139,8 @@ async fn a_backup_goes_on_when_the_other_namenode_takes_over() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_goes_on_when_a_datanode_dies_in_the_middle_of_its_upload() -> Outcome {
-    let test = "hdfs::a_backup_goes_on_when_a_datanode_dies_in_the_middle_of_its_upload";
+async fn a_backup_survives_a_datanode_crash_during_upload() -> Outcome {
+    let test = "hdfs::a_backup_survives_a_datanode_crash_during_upload";
     let Some(hdfs) = Hdfs::start(test, "simple --datanodes 2")? else { return Ok(()) };
     hdfs.folder("/backups")?;
     let (_cluster, mut sql, before) = loaded().await?;
@@ -175,8 +175,8 @@ async fn a_backup_goes_on_when_a_datanode_dies_in_the_middle_of_its_upload() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_datanode_that_is_silent_is_named_in_time_and_nothing_is_left() -> Outcome {
-    let test = "hdfs::a_datanode_that_is_silent_is_named_in_time_and_nothing_is_left";
+async fn an_unresponsive_datanode_is_reported_in_time_and_nothing_is_left() -> Outcome {
+    let test = "hdfs::an_unresponsive_datanode_is_reported_in_time_and_nothing_is_left";
     let Some(hdfs) = Hdfs::start(test, "simple")? else { return Ok(()) };
     hdfs.folder("/backups")?;
     let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
@@ -203,7 +203,7 @@ async fn a_datanode_that_is_silent_is_named_in_time_and_nothing_is_left() -> Out
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_namenode_that_is_not_there_is_named() -> Outcome {
+async fn an_unreachable_namenode_is_reported() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut sql = cluster.sql();
     let create = "CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"hdfs://127.0.0.1:1/b\" PROPERTIES ()";

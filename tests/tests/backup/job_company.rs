@@ -86,7 +86,7 @@ async fn a_cancel_while_the_frontend_writes_leaves_nothing_and_frees_the_label()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_meet_jobs_that_run() -> Outcome {
+async fn ddl_during_running_jobs_is_allowed_or_rejected() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
@@ -209,7 +209,7 @@ async fn two_repositories_have_the_same_label() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_are_as_long_as_they_may_be_and_a_restore_mixes_old_new_and_renamed() -> Outcome {
+async fn longest_names_work_in_a_restore_of_existing_new_and_renamed_tables() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let mut sql = cluster.sql();
     let name = |first: &str| format!("{first}{}", "x".repeat(63));
@@ -245,7 +245,7 @@ async fn names_are_as_long_as_they_may_be_and_a_restore_mixes_old_new_and_rename
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_backup_waits_for_is_said_and_its_label_is_taken_meanwhile() -> Outcome {
+async fn a_waiting_backup_reports_the_reason_and_reserves_its_label() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let mut sql = cluster.sql();
     for database in ["d", "e"] {

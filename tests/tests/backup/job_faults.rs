@@ -73,7 +73,7 @@ async fn nothing_left(cluster: &Cluster, objects: usize) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_holds_one_moment_whatever_happens_to_its_tables() -> Outcome {
+async fn a_backup_is_a_point_in_time_despite_table_changes() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
     let mut sql = loaded(&cluster, 1).await?;
     sql.run(&create("d.u", 1, 1)).await?;
@@ -101,7 +101,7 @@ async fn a_backup_holds_one_moment_whatever_happens_to_its_tables() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobs_wait_for_a_repository_that_is_away_and_say_so() -> Outcome {
+async fn jobs_wait_for_an_unavailable_repository_and_report_it() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(1).config("fe", PATIENT).start().await?;
     let mut sql = loaded(&cluster, 1).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
@@ -222,7 +222,7 @@ fn rowsets(cluster: &Cluster) -> BTreeSet<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backend_killed_while_it_uploads_costs_nothing_though_what_it_had_is_merged_everywhere() -> Outcome {
+async fn a_backup_survives_losing_its_uploader_after_all_replicas_compacted() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).config("be", "replaced_keep_s = 1").start().await?;
     let mut sql = loaded(&cluster, 2).await?;
     let limit =
@@ -274,7 +274,7 @@ async fn id_of(sql: &mut Sql, node: &Node) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backend_lost_before_it_did_anything_costs_neither_a_backup_nor_a_restore() -> Outcome {
+async fn backup_and_restore_survive_a_backend_lost_before_its_tasks() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).config("fe", PATIENT).start().await?;
     let mut sql = loaded(&cluster, 2).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
@@ -299,7 +299,7 @@ async fn a_backend_lost_before_it_did_anything_costs_neither_a_backup_nor_a_rest
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_damage_of_a_repository_ever_gives_a_wrong_row_and_the_object_is_named() -> Outcome {
+async fn repository_damage_never_restores_wrong_rows_and_names_the_object() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
     let mut sql = loaded(&cluster, 1).await?;
     let before = fingerprint(&mut sql, "d.t").await?;

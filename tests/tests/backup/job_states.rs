@@ -126,7 +126,7 @@ fn was_cancelled(row: &Row) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cancel_takes_effect_in_every_state_until_it_is_too_late_and_says_so() -> Outcome {
+async fn cancel_works_in_every_state_before_commit_and_is_rejected_after() -> Outcome {
     let mut held = Held::start().await?;
     let location = held.cluster.location("r");
     held.sql.run(&format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"")).await?;
@@ -192,7 +192,7 @@ async fn keys(sql: &mut Sql) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_overwritten_table_is_read_and_where_allowed_loaded_until_commit_and_all_of_it_can_come_back() -> Outcome {
+async fn an_overwritten_table_stays_usable_until_commit_and_is_recoverable() -> Outcome {
     let mut held = Held::start().await?;
     let location = held.cluster.location("r");
     held.sql.run(&format!("CREATE REPOSITORY r WITH LOCAL ON LOCATION \"{location}\"")).await?;
@@ -277,7 +277,7 @@ async fn a_backend_that_comes_back_after_a_cancel_leaves_nothing_in_the_reposito
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repository_can_be_dropped_after_a_cancel_and_what_is_left_there_is_told() -> Outcome {
+async fn dropping_a_repository_after_a_cancel_reports_the_leftovers() -> Outcome {
     let mut held = Held::start().await?;
     let location = held.cluster.location("r");
     let create = format!("CREATE REPOSITORY r WITH BROKER local_broker ON LOCATION \"{location}\"");
@@ -323,8 +323,8 @@ async fn a_disk_that_is_full_in_any_state_ends_the_job_with_the_cause_and_leaves
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rights_that_are_taken_away_end_the_job_with_the_cause_hdfs() -> Outcome {
-    let test = "job_states::rights_that_are_taken_away_end_the_job_with_the_cause_hdfs";
+async fn revoked_permissions_end_the_job_with_the_cause_hdfs() -> Outcome {
+    let test = "job_states::revoked_permissions_end_the_job_with_the_cause_hdfs";
     let Some(hdfs) = Hdfs::shared(test)? else { return Ok(()) };
     hdfs.folder("/mine")?;
     let mut held = Held::start().await?;
@@ -342,8 +342,8 @@ async fn rights_that_are_taken_away_end_the_job_with_the_cause_hdfs() -> Outcome
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rights_that_are_taken_away_end_the_job_with_the_cause_s3() -> Outcome {
-    let test = "job_states::rights_that_are_taken_away_end_the_job_with_the_cause_s3";
+async fn revoked_permissions_end_the_job_with_the_cause_s3() -> Outcome {
+    let test = "job_states::revoked_permissions_end_the_job_with_the_cause_s3";
     let Some(s3) = S3::of(test) else { return Ok(()) };
     // Locate the S3 server's ceph.conf, which its admin tool needs.
     let authority = std::env::var("COFFER_TEST_S3_CA").context("COFFER_TEST_S3_CA")?;

@@ -20,7 +20,7 @@ async fn loaded(cluster: &Cluster, buckets: u32, replicas: u32, rows: u64) -> an
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_table_comes_back_whole() -> Outcome {
+async fn a_dropped_table_is_restored_completely() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(1).start().await?;
     let mut sql = loaded(&cluster, 3, 2, 5_000).await?;
     let before = fingerprint(&mut sql, "d.t").await?;
@@ -101,7 +101,7 @@ async fn another_cluster_restores_from_the_same_repository() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_over_a_living_table_brings_the_old_rows_back() -> Outcome {
+async fn a_restore_over_an_existing_table_brings_the_old_rows_back() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(1).start().await?;
     let mut sql = loaded(&cluster, 2, 1, 300).await?;
     let before = fingerprint(&mut sql, "d.t").await?;

@@ -235,7 +235,7 @@ async fn replicas_that_moved_after_the_export_are_found_where_they_are() -> Outc
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_does_not_take_the_tablets_of_a_forgotten_one() -> Outcome {
+async fn a_restore_does_not_reuse_the_tablets_of_a_rolled_back_restore() -> Outcome {
     let site = Site::small().await?;
     let mut db = site.database("d").await?;
     insert(&db, 1).await?;

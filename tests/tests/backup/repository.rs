@@ -105,7 +105,7 @@ async fn a_directory_without_a_broker_saves_and_restores() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_and_absence_are_seen() -> Outcome {
+async fn a_damaged_or_missing_repository_is_detected() -> Outcome {
     let cluster = Cluster::builder().brokers(0).config("fe", "repository_check_s = 1").start().await?;
     let (mut sql, _) = loaded(&cluster, 100).await?;
     let location = cluster.location("r");
@@ -244,7 +244,7 @@ async fn an_endpoint_that_is_wrong_or_silent_fails_in_time_with_the_cause() -> O
 
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::print_stdout, reason = "the figure is for people")]
-async fn a_frozen_broker_is_named_and_comes_back() -> Outcome {
+async fn a_frozen_broker_is_reported_and_recovers() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
     let mut sql = cluster.sql();
     let node = cluster.node("broker-1");
@@ -273,7 +273,7 @@ async fn a_frozen_broker_is_named_and_comes_back() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_wrong_with_a_location_is_said_in_one_sentence() -> Outcome {
+async fn location_errors_are_reported_in_one_sentence() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
     let mut sql = cluster.sql();
     let s3 = "\"s3.endpoint\" = \"http://127.0.0.1:1\", \"s3.access_key\" = \"a\", \"s3.secret_key\" = \"hunter2\"";
@@ -340,7 +340,7 @@ async fn refuse(connection: TcpStream, answer: String) -> std::io::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_service_refuses_is_said_in_one_sentence_with_what_to_do() -> Outcome {
+async fn s3_errors_are_reported_in_one_sentence_with_advice() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(1).start().await?;
     let mut sql = cluster.sql();
     let (elsewhere, long_ago) = ("x-amz-bucket-region: eu-west-1\r\n", "date: Tue, 01 Jan 2019 00:00:00 GMT\r\n");
@@ -388,7 +388,7 @@ fn multiply(repos: &Path, labels: usize) -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[allow(clippy::print_stdout, reason = "the figures are for people")]
-async fn ten_thousand_labels_are_shown_and_hold_up_no_backup() -> Outcome {
+async fn ten_thousand_labels_are_listed_and_do_not_slow_a_backup() -> Outcome {
     let cluster = Cluster::builder().config("broker", "log.level = \"debug\"").start().await?;
     let (mut sql, _) = loaded(&cluster, 100).await?;
     let location = cluster.location("r");

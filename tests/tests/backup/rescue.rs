@@ -106,8 +106,8 @@ fn first_file(mut path: PathBuf) -> anyhow::Result<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_that_knows_the_format_alone_finds_the_rows_and_the_damage() -> Outcome {
-    let test = "rescue::a_program_that_knows_the_format_alone_finds_the_rows_and_the_damage";
+async fn the_python_reader_finds_the_rows_and_detects_damage() -> Outcome {
+    let test = "rescue::the_python_reader_finds_the_rows_and_detects_damage";
     let Some(python) = python(test).await? else { return Ok(()) };
     let cluster = Cluster::builder().brokers(0).start().await?;
     let mut sql = cluster.sql();

@@ -98,7 +98,7 @@ async fn partitions_replace_those_of_the_same_name_and_others_stay() -> Outcome 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_restore_replaced_can_be_brought_back() -> Outcome {
+async fn data_replaced_by_a_restore_can_be_recovered() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let (mut sql, timestamp) = saved(&cluster).await?;
     sql.run("INSERT INTO d.a VALUES (3, 3), (12, 12)").await?;
@@ -122,7 +122,7 @@ async fn what_a_restore_replaced_can_be_brought_back() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trying_one_restore_after_the_other_loses_nothing() -> Outcome {
+async fn consecutive_restores_lose_no_data() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let (mut sql, timestamp) = saved(&cluster).await?;
     sql.run("INSERT INTO d.b VALUES (8)").await?;
@@ -156,7 +156,7 @@ async fn answers(mut sql: Sql, begun: Arc<Barrier>, last: [&str; 2]) -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_see_all_tables_of_a_restore_switch_at_one_moment() -> Outcome {
+async fn readers_see_all_tables_of_a_restore_switch_atomically() -> Outcome {
     const READERS: usize = 3;
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let (mut sql, timestamp) = saved(&cluster).await?;
@@ -224,7 +224,7 @@ async fn old_partitions_stay_in_a_table_whose_dynamic_partitions_would_drop_them
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn atomic_restore_makes_the_table_what_the_snapshot_holds() -> Outcome {
+async fn atomic_restore_makes_the_table_equal_to_the_snapshot() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let (mut sql, timestamp) = saved(&cluster).await?;
     sql.run("DROP TABLE d.a").await?;
@@ -273,7 +273,7 @@ async fn cleaning_drops_what_is_not_restored_but_never_what_was_just_restored() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn loads_meanwhile_follow_what_the_restore_overwrites() -> Outcome {
+async fn loads_during_a_restore_depend_on_what_it_overwrites() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).config("fe", PATIENT).start().await?;
     let (mut sql, timestamp) = saved(&cluster).await?;
     let frozen = cluster.node("be-1");
@@ -351,7 +351,7 @@ async fn replicas_dynamic_partitions_and_colocation_follow_their_properties() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_restored_is_refused_at_once_and_names_the_difference() -> Outcome {
+async fn an_incompatible_restore_is_rejected_at_submit_with_the_difference() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(0).start().await?;
     let (mut sql, timestamp) = saved(&cluster).await?;
     for (database, columns, partitions) in [

@@ -58,8 +58,8 @@ async fn a_table_survives_in_s3() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_that_is_not_there_is_named() -> Outcome {
-    let Some(s3) = s3("a_bucket_that_is_not_there_is_named") else { return Ok(()) };
+async fn a_missing_bucket_is_reported() -> Outcome {
+    let Some(s3) = s3("a_missing_bucket_is_reported") else { return Ok(()) };
     let cluster = Cluster::builder().start().await?;
     let mut sql = cluster.sql();
     let error = sql.error(&s3.create_repository("BROKER local_broker", "no-such-bucket/x")).await?;
@@ -131,8 +131,8 @@ async fn a_table_survives_in_s3_without_a_broker() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repository_is_made_anew_where_one_was() -> Outcome {
-    let Some(s3) = s3("a_repository_is_made_anew_where_one_was") else { return Ok(()) };
+async fn a_repository_is_recreated_at_the_same_location() -> Outcome {
+    let Some(s3) = s3("a_repository_is_recreated_at_the_same_location") else { return Ok(()) };
     let cluster = Cluster::builder().brokers(0).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;

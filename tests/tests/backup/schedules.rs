@@ -191,7 +191,7 @@ async fn note_jobs(cluster: &Cluster, jobs: &mut BTreeMap<String, String>) -> Ou
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_schedule_with_retention_survives_kill_9_beside_loads() -> Outcome {
+async fn a_schedule_with_retention_survives_kill_9_during_loads() -> Outcome {
     let cluster = Cluster::builder().frontends(3).backends(3).config("fe", "repository_lease_s = 15").start().await?;
     let mut sql = prepare(&cluster, 3).await?;
     sql.run("CREATE BACKUP SCHEDULE s FOR DATABASE d TO r CRON '*/2 * * * * *' PROPERTIES ('keep_last' = '3')").await?;

@@ -79,7 +79,7 @@ async fn a_location_inside_a_repository_is_refused() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_that_could_not_be_released_blocks_nothing_and_goes_later() -> Outcome {
+async fn an_unreleased_lease_blocks_nothing_and_is_removed_later() -> Outcome {
     let site = Site::start(Cluster::builder()).await?;
     let (mut db, root) = brokered(&site).await?;
     db.load_and_back_up("s").await?;

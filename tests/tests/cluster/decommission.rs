@@ -149,7 +149,7 @@ async fn places(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<Vec<String>>> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backend_is_drained_while_loads_go_on_and_nothing_is_lost() -> Outcome {
+async fn a_backend_is_drained_during_loads_without_data_loss() -> Outcome {
     let cluster = Arc::new(Cluster::builder().backends(4).brokers(0).start().await?);
     tables(&cluster).await?;
     let stop = Arc::new(AtomicBool::new(false));
@@ -199,7 +199,7 @@ async fn a_backend_is_drained_while_loads_go_on_and_nothing_is_lost() -> Outcome
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_load_is_waited_for_and_a_drain_is_called_off() -> Outcome {
+async fn a_drain_waits_for_an_open_load_and_can_be_cancelled() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).start().await?;
     tables(&cluster).await?;
     let mut sql = cluster.sql();
@@ -247,7 +247,7 @@ async fn an_open_load_is_waited_for_and_a_drain_is_called_off() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_killed_in_the_middle_finishes_the_drain_when_it_is_back() -> Outcome {
+async fn a_restarted_leader_finishes_an_interrupted_drain() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).start().await?;
     tables(&cluster).await?;
     let rows = csv(2, ROWS, ROWS);
@@ -275,7 +275,7 @@ async fn a_leader_that_is_killed_in_the_middle_finishes_the_drain_when_it_is_bac
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_gets_more_replicas_while_loads_go_on() -> Outcome {
+async fn a_table_gets_more_replicas_during_loads() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;

@@ -54,9 +54,9 @@ async fn until_well(cluster: &Cluster, backend: &str, dir: Option<&Path>) -> Out
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_turns_read_only_costs_only_its_replicas() -> Outcome {
+async fn a_disk_that_turns_read_only_loses_only_its_own_replicas() -> Outcome {
     let parent = tempfile::tempdir()?;
-    let test = "disks::a_disk_that_turns_read_only_costs_only_its_replicas";
+    let test = "disks::a_disk_that_turns_read_only_loses_only_its_own_replicas";
     let Some(([one, two], config)) = two_disks(parent.path(), test) else { return Ok(()) };
     let cluster = Cluster::builder().backends(2).brokers(0).config("be-1", &config).start().await?;
     cluster.sql().run("CREATE DATABASE d").await?;
@@ -151,9 +151,9 @@ async fn saved(holds: &Path, backend: &str, state: &str) -> anyhow::Result<(Clus
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_disk_that_fails_after_the_download_costs_a_restore_only_another_download() -> Outcome {
+async fn a_restore_downloads_again_when_its_disk_fails_after_the_download() -> Outcome {
     let parent = tempfile::tempdir()?;
-    let test = "disks::a_disk_that_fails_after_the_download_costs_a_restore_only_another_download";
+    let test = "disks::a_restore_downloads_again_when_its_disk_fails_after_the_download";
     let Some(([one, two], config)) = two_disks(parent.path(), test) else { return Ok(()) };
     let (cluster, restore, before) = saved(parent.path(), &config, "COMMIT").await?;
     let mut sql = cluster.sql();
@@ -229,10 +229,10 @@ async fn a_restore_that_does_not_fit_names_the_disk_and_leaves_nothing() -> Outc
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_description_is_written_again_on_a_full_disk_too() -> Outcome {
+async fn a_damaged_tablet_meta_is_rewritten_even_on_a_full_disk() -> Outcome {
     let parent = tempfile::tempdir()?;
     let Some(disk) = SmallDisk::mount(&parent.path().join("one"), 64) else {
-        let test = "disks::a_damaged_description_is_written_again_on_a_full_disk_too";
+        let test = "disks::a_damaged_tablet_meta_is_rewritten_even_on_a_full_disk";
         coffer_stdx::testing::skip(test, "this user may not mount a small file system");
         return Ok(());
     };

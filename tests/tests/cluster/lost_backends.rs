@@ -74,7 +74,7 @@ async fn places(sql: &mut Sql, table: &str) -> anyhow::Result<Vec<BTreeSet<Strin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_dropped_backend_held_is_made_anew_also_by_the_next_leader() -> Outcome {
+async fn replicas_of_a_dropped_backend_are_rebuilt_across_a_failover() -> Outcome {
     let cluster = Cluster::builder().frontends(3).backends(4).brokers(0).start().await?;
     create_and_load(&cluster, &[("a", 2), ("b", 2), ("c", 3)]).await?;
     let mut sql = cluster.sql();
@@ -126,8 +126,7 @@ async fn what_a_dropped_backend_held_is_made_anew_also_by_the_next_leader() -> O
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backend_that_is_dead_for_long_is_replaced_while_loads_wait_for_it_and_is_emptied_when_it_is_back() -> Outcome
-{
+async fn a_long_dead_backend_is_replaced_under_load_and_emptied_on_return() -> Outcome {
     let delay = "tablet_repair_delay_factor_second = 2\npublish_timeout_ms = 1000";
     let cluster = Arc::new(Cluster::builder().backends(4).brokers(0).config("fe", delay).start().await?);
     create_and_load(&cluster, &[("a", 2), ("b", 2)]).await?;

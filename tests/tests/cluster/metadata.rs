@@ -91,7 +91,7 @@ async fn kills_in_the_middle_of_writes_lose_nothing_acknowledged() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_torn_tail_is_cut_and_damage_stops_the_start_with_file_and_place() -> Outcome {
+async fn a_torn_tail_is_truncated_and_corruption_fails_startup_with_its_position() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     let node = cluster.frontend();
     let mut sql = ready(node).await?;

@@ -117,7 +117,7 @@ async fn replicas_are_well(cluster: &Cluster) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_last_survives_a_loss_of_power_of_all_machines() -> Outcome {
+async fn the_last_acknowledged_change_survives_a_cluster_wide_power_loss() -> Outcome {
     let cluster = started("").await?;
     load(&cluster, "t", 0).await?;
     cluster.cut_power(&ALL, Loss::All).await?;
@@ -226,7 +226,7 @@ async fn round(cluster: &Arc<Cluster>, holds: &Path, seed: &mut u64, round: u64,
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobs_and_loads_go_on_after_a_loss_of_power_at_any_moment() -> Outcome {
+async fn jobs_and_loads_continue_after_a_power_loss_at_any_moment() -> Outcome {
     let (rounds, first_seed) = (number("COFFER_POWER_ROUNDS", 4)?, number("COFFER_POWER_SEED", 1)?);
     let holds = tempfile::tempdir()?;
     let cluster = Arc::new(started(&format!("job_hold_dir = {:?}", holds.path())).await?);

@@ -94,7 +94,7 @@ async fn a_replica_that_missed_loads_and_lost_a_tablet_is_copied_from_the_others
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_is_found_never_read_and_mended() -> Outcome {
+async fn damage_is_detected_never_read_and_repaired() -> Outcome {
     let cluster = with_rows().await?;
     until_equal(&cluster, 400).await?;
     let before = fingerprint(&mut cluster.sql(), "d.t").await?;
@@ -151,7 +151,7 @@ fn kill_while_it_mends(backend: &Node, metas: &[(PathBuf, Vec<u8>)]) -> Outcome 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backend_may_die_while_it_writes_damaged_descriptions_again() -> Outcome {
+async fn a_backend_may_die_while_it_rewrites_damaged_meta_files() -> Outcome {
     let cluster = Cluster::builder().backends(3).brokers(0).config("be", "scrub_every_s = 1").start().await?;
     cluster.sql().run("CREATE DATABASE d").await?;
     cluster.sql().run(&create("d.t", 30, 3)).await?;
@@ -213,7 +213,7 @@ async fn loads_that_were_committed_while_backends_died_in_turn_become_visible_to
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_that_a_backup_meets_is_mended() -> Outcome {
+async fn damage_found_by_a_backup_is_repaired() -> Outcome {
     // Only the backup reads the files: there is no query, and no scrub in the first hour.
     let cluster = Cluster::builder().backends(2).brokers(1).start().await?;
     let mut sql = cluster.sql();
@@ -240,7 +240,7 @@ async fn damage_that_a_backup_meets_is_mended() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backend_that_hangs_holds_up_no_load() -> Outcome {
+async fn a_frozen_backend_blocks_no_load() -> Outcome {
     const LARGE: u64 = 200_000;
     let cluster = Cluster::builder().backends(3).brokers(0).start().await?;
     let mut sql = cluster.sql();
@@ -269,7 +269,7 @@ async fn sent(backend: &Node) -> anyhow::Result<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_query_goes_on_at_the_other_replica_when_its_backend_is_killed() -> Outcome {
+async fn a_query_fails_over_to_another_replica_when_its_backend_is_killed() -> Outcome {
     const ROWS: u64 = 600_000;
     let cluster = Cluster::builder().backends(2).brokers(0).start().await?;
     let mut sql = cluster.sql();

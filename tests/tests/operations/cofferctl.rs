@@ -63,7 +63,7 @@ fn text(output: &Output) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_local_cluster_gets_certificates_and_is_looked_at_over_tls() -> Outcome {
+async fn a_local_cluster_gets_certificates_and_is_inspected_over_tls() -> Outcome {
     let local = Local::new()?;
     local.must("up", &["--backends", "1", "--port-base", &local.port_base]).await?;
     Sql::new(&format!("127.0.0.1:{}", local.port_base)).run("SET PASSWORD FOR 'root' = PASSWORD('secure')").await?;
@@ -105,7 +105,7 @@ async fn a_local_cluster_gets_certificates_and_is_looked_at_over_tls() -> Outcom
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_local_cluster_lives_through_its_life() -> Outcome {
+async fn local_cluster_lifecycle() -> Outcome {
     let local = Local::new()?;
     local.must("up", &["--backends", "2", "--port-base", &local.port_base]).await?;
     let processes = local.status().await?;
@@ -154,7 +154,7 @@ async fn a_local_cluster_lives_through_its_life() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_taken_port_is_named_with_who_has_it() -> Outcome {
+async fn a_port_in_use_is_reported_with_its_owner() -> Outcome {
     let local = Local::new()?;
     let taken = std::net::TcpListener::bind(format!("127.0.0.1:{}", local.port_base))?;
     let output = local.cluster("up", &["--port-base", &local.port_base]).await?;
@@ -199,7 +199,7 @@ async fn an_interrupted_up_stops_what_it_started() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_measurement_that_is_terminated_leaves_no_broker() -> Outcome {
+async fn a_terminated_benchmark_leaves_no_broker() -> Outcome {
     let dir = tempfile::tempdir()?;
     // The benchmark's broker may not serve this location, so the benchmark keeps waiting with the broker running.
     let storage = tempfile::tempdir()?;
@@ -235,7 +235,7 @@ async fn a_measurement_that_is_terminated_leaves_no_broker() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quickstart_of_no_size_begins_nothing() -> Outcome {
+async fn a_quickstart_with_an_invalid_scale_starts_nothing() -> Outcome {
     let local = Local::new()?;
     let script = coffer_tests::crate_dir().join("../deploy/quickstart");
     for scale in ["abc", "0", "1001", "-1", "1e3"] {
@@ -302,7 +302,7 @@ async fn a_local_cluster_of_three_frontends_shows_its_leader() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn small_backups_are_measured_with_several_frontends_for_a_program() -> Outcome {
+async fn the_small_backup_benchmark_prints_json_with_several_frontends() -> Outcome {
     let local = Local::new()?;
     let output = Command::new(program("cofferctl")?)
         .args(["bench", "--only-small", "--frontends", "3", "--backends", "1", "--output", "json", "--port-base"])
@@ -319,7 +319,7 @@ async fn small_backups_are_measured_with_several_frontends_for_a_program() -> Ou
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_measurement_of_backups_runs_to_its_end_and_leaves_nothing() -> Outcome {
+async fn the_backup_benchmark_completes_and_cleans_up() -> Outcome {
     let local = Local::new()?;
     let storage = local.dir.path().join("storage");
     std::fs::create_dir(&storage)?;
@@ -346,7 +346,7 @@ async fn a_measurement_of_backups_runs_to_its_end_and_leaves_nothing() -> Outcom
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_measurement_of_encryption_and_verification_runs_to_its_end_and_leaves_nothing() -> Outcome {
+async fn the_protection_benchmark_completes_and_cleans_up() -> Outcome {
     let local = Local::new()?;
     let storage = local.dir.path().join("storage");
     std::fs::create_dir(&storage)?;

@@ -358,7 +358,7 @@ fn promtool(name: &str, page: &str) -> Outcome {
     let found = Command::new(script).arg("path").output()?;
     if !found.status.success() {
         coffer_stdx::testing::skip(
-            "docs::the_list_of_metrics_is_the_list_of_metrics",
+            "docs::documented_metrics_match_the_exported_ones",
             "no promtool: its check is left out",
         );
         return Ok(());
@@ -374,7 +374,7 @@ fn promtool(name: &str, page: &str) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_list_of_metrics_is_the_list_of_metrics() -> Outcome {
+async fn documented_metrics_match_the_exported_ones() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut root = cluster.sql();
     // Metrics with labels appear only after some activity.

@@ -93,7 +93,7 @@ fn commands(page: &str) -> Vec<String> {
 
 /// A single test, because a script cannot be run while another thread's child has it open for writing.
 #[test]
-fn what_goes_to_other_machines_gets_there() -> Outcome {
+fn guide_commands_copy_files_to_the_right_machines() -> Outcome {
     let world = World::new()?;
     world.run("mkdir packages; touch packages/coffer-be_1.deb")?;
     for secret in ["cluster.secret", "metadata.key"] {

@@ -7,11 +7,11 @@ use std::path::Path;
 use tokio::process::Command;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn packages_install_run_upgrade_and_go() -> Outcome {
+async fn packages_install_run_upgrade_and_uninstall() -> Outcome {
     let tests = coffer_tests::crate_dir();
     if !Command::new(tests.join("servers/machine")).arg("installed").status().await?.success() {
         let reason = "no machine with systemd can be booted here (tests/servers/machine install, as root)";
-        coffer_stdx::testing::skip("machine::packages_install_run_upgrade_and_go", reason);
+        coffer_stdx::testing::skip("machine::packages_install_run_upgrade_and_uninstall", reason);
         return Ok(());
     }
     let cofferctl = program("cofferctl")?;

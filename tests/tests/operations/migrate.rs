@@ -181,7 +181,7 @@ async fn migrate(moving: &Move) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_moves_is_interrupted_and_goes_on() -> Outcome {
+async fn an_interrupted_migration_resumes() -> Outcome {
     let place = tempfile::tempdir()?;
     let moving = Move::through(place.path()).await?;
 
@@ -249,7 +249,7 @@ async fn a_database_moves_is_interrupted_and_goes_on() -> Outcome {
 
 /// Jobs continue if the tool dies. The next run waits for the job, or finds that it has finished.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_migration_that_dies_beside_its_jobs_goes_on_with_them() -> Outcome {
+async fn a_migration_killed_during_its_jobs_resumes_them() -> Outcome {
     let place = tempfile::tempdir()?;
     let moving = Move::through(place.path()).await?;
     let told = moving.dir.path().join("told");

@@ -33,7 +33,7 @@ fn with<'a>(findings: &'a [Value], check: &str, level: &str) -> Vec<&'a Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_doctor_finds_what_is_ill_and_nothing_else() -> Outcome {
+async fn the_doctor_reports_real_problems_only() -> Outcome {
     let cluster = Cluster::builder().backends(2).brokers(1).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
@@ -103,7 +103,7 @@ async fn every_process_says_whether_it_is_ready() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn habits_of_a_shell() -> Outcome {
+async fn cofferctl_follows_shell_conventions() -> Outcome {
     let help = cofferctl(&["--help"]).await?;
     let text = String::from_utf8(help.stdout)?;
     assert!(help.status.success());

@@ -10,9 +10,9 @@ use std::process::Command;
 const LARGEST_EXPOSURE: f64 = 2.0;
 
 #[test]
-fn systemd_finds_no_fault_with_the_units() -> Outcome {
+fn the_units_pass_systemd_analyze() -> Outcome {
     if Command::new("systemd-analyze").arg("--version").output().is_err() {
-        coffer_stdx::testing::skip("units::systemd_finds_no_fault_with_the_units", "no systemd-analyze here");
+        coffer_stdx::testing::skip("units::the_units_pass_systemd_analyze", "no systemd-analyze here");
         return Ok(());
     }
     let dir = tempfile::tempdir()?;

@@ -34,7 +34,7 @@ async fn code(sql: &mut Sql, statement: &str) -> anyhow::Result<u16> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rights_are_checked_filter_lists_and_act_at_once() -> Outcome {
+async fn privileges_are_checked_filter_lists_and_apply_immediately() -> Outcome {
     let (cluster, mut root) = with_table().await?;
     root.run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
     let exists = root.error("CREATE USER eve").await?;
@@ -137,7 +137,7 @@ async fn hosts_passwords_and_connections() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn silent_strangers_keep_nobody_out() -> Outcome {
+async fn idle_unauthenticated_connections_do_not_block_logins() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).config("fe", "max_connections = 4").start().await?;
     let mut silent = Vec::new();
     for _ in 0..200 {
@@ -161,7 +161,7 @@ async fn silent_strangers_keep_nobody_out() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_fails_to_log_in_locks_out_no_other_user() -> Outcome {
+async fn failed_logins_do_not_lock_out_other_users() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
     // Send wrong passwords until one is rejected unchecked (error 1129), which means that the wait queue is full.
@@ -191,7 +191,7 @@ async fn refused(cluster: &Cluster) -> anyhow::Result<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failed_logins_are_counted_at_all_doors_together_and_wait_longer_and_longer() -> Outcome {
+async fn failed_logins_share_one_growing_backoff_across_listeners() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     cluster.sql().run("CREATE USER eve IDENTIFIED BY 'sesam'").await?;
     let (before, began) = (refused(&cluster).await?, Instant::now());
@@ -214,7 +214,7 @@ async fn grants(sql: &mut Sql, statement: &str) -> anyhow::Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_form_of_show_grants_tells_what_accounts_and_their_roles_hold() -> Outcome {
+async fn every_form_of_show_grants_lists_account_and_role_privileges() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     let mut root = cluster.sql();
     for statement in [
@@ -247,7 +247,7 @@ async fn every_form_of_show_grants_tells_what_accounts_and_their_roles_hold() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_right_to_make_users_takes_nobody_s_place() -> Outcome {
+async fn the_right_to_create_users_does_not_allow_impersonation() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     let mut root = cluster.sql();
     root.run("CREATE USER clerk IDENTIFIED BY 'c'").await?;
@@ -352,7 +352,7 @@ async fn pymysql_logs_in_with_both_plugins() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_http_page_and_load_knows_the_same_accounts() -> Outcome {
+async fn http_pages_and_loads_use_the_same_accounts() -> Outcome {
     let (cluster, mut root) = with_table().await?;
     root.run("CREATE USER loader IDENTIFIED BY 'l'").await?;
     root.run("CREATE USER reader IDENTIFIED BY 'r'").await?;
@@ -418,7 +418,7 @@ fn found_below(dir: &Path, secret: &[u8]) -> anyhow::Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_audit_log_tells_who_did_what_and_passwords_never_show() -> Outcome {
+async fn the_audit_log_records_users_and_statements_without_passwords() -> Outcome {
     const PASSWORDS: [&str; 3] = ["Hidden-One-77", "Hidden-Two-88", "Hidden-Three-99"];
     let (cluster, mut root) = with_table().await?;
     root.run(&format!("CREATE USER eve IDENTIFIED BY '{}'", PASSWORDS[0])).await?;

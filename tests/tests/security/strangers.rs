@@ -110,7 +110,7 @@ async fn call_once(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_grpc_service_asks_for_the_secret_of_the_cluster() -> Outcome {
+async fn every_grpc_service_requires_the_cluster_secret() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let secret = std::fs::read_to_string(cluster.dir().join("cluster.secret"))?;
     let secret = secret.trim();
@@ -136,7 +136,7 @@ async fn every_grpc_service_asks_for_the_secret_of_the_cluster() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_service_waits_for_a_message_beyond_its_bound() -> Outcome {
+async fn oversized_messages_are_rejected_without_waiting_for_them() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let secret = std::fs::read_to_string(cluster.dir().join("cluster.secret"))?;
     let token = blake3::Hash::from_bytes(blake3::derive_key(CALLS, secret.trim().as_bytes())).to_hex();
@@ -161,7 +161,7 @@ async fn restart(node: &Node, secret: &Path, trust_network: bool) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_cluster_gets_another_secret_one_process_after_the_other() -> Outcome {
+async fn the_cluster_secret_is_rotated_by_a_rolling_restart() -> Outcome {
     let cluster = Cluster::builder().backends(2).start().await?;
     let old = cluster.dir().join("cluster.secret");
     let new = cluster.dir().join("other.secret");
@@ -211,7 +211,7 @@ async fn say(address: &str, bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_words_end_the_connection_and_hurt_nobody() -> Outcome {
+async fn a_wrong_protocol_closes_the_connection_without_harm() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let large = [&[0xff_u8, 0xff, 0xff, 1][..], &[b'x'; 70_000]].concat();
     let words: [&[u8]; 5] =
@@ -235,7 +235,7 @@ fn packet(number: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_stranger_says_first_is_bounded_on_every_port() -> Outcome {
+async fn unauthenticated_input_is_size_limited_on_every_port() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     for name in ["fe-1", "be-1", "broker-1"] {
         for head in ["x: y\r\n".repeat(200), format!("x: {}\r\n", "y".repeat(600_000))] {
@@ -318,7 +318,7 @@ fn nonsense((beginning, words): &Words, number: u64) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_bytes_stop_a_process_or_make_it_grow() -> Outcome {
+async fn garbage_input_neither_crashes_a_process_nor_grows_its_memory() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut root = cluster.sql();
     root.run("CREATE DATABASE d").await?;
@@ -354,7 +354,7 @@ async fn status(node: &Node, path: &str, header: Option<(&str, &str)>) -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_ask_for_an_account_or_for_the_metrics_token() -> Outcome {
+async fn pages_require_an_account_or_the_metrics_token() -> Outcome {
     let off = "metrics_public = false";
     let cluster = Cluster::builder().config("be", off).config("broker", off).start().await?;
     let file = cluster.dir().join("cluster.secret").display().to_string();
@@ -390,7 +390,7 @@ async fn pages_ask_for_an_account_or_for_the_metrics_token() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rows_that_a_load_left_out_are_shown_to_who_may_load() -> Outcome {
+async fn filtered_rows_are_shown_only_to_accounts_that_may_load() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut root = cluster.sql();
     root.run("CREATE DATABASE d").await?;
@@ -424,7 +424,7 @@ async fn the_rows_that_a_load_left_out_are_shown_to_who_may_load() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn loads_ask_for_an_account_with_the_privilege() -> Outcome {
+async fn loads_require_an_account_with_the_privilege() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut root = cluster.sql();
     root.run("CREATE DATABASE d").await?;
@@ -458,7 +458,7 @@ async fn loads_ask_for_an_account_with_the_privilege() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_process_without_a_secret_does_not_serve_others_than_this_machine() -> Outcome {
+async fn a_process_without_a_secret_serves_only_this_machine() -> Outcome {
     let dir = tempfile::tempdir()?;
     let data = dir.path().join("data").display().to_string();
     for (program, text) in [

@@ -44,7 +44,7 @@ fn config(certificates: &Path, https: bool) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn processes_and_clients_speak_tls_and_strangers_get_nothing() -> Outcome {
+async fn processes_and_clients_use_tls_and_untrusted_peers_are_rejected() -> Outcome {
     let dir = tempfile::tempdir()?;
     let ours = certificates(&dir.path().join("ours")).await?;
     let theirs = certificates(&dir.path().join("theirs")).await?;
@@ -298,7 +298,7 @@ async fn strangers(cluster: &Cluster, theirs: &Path) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_certificate_is_told_at_the_start() -> Outcome {
+async fn a_wrong_certificate_is_reported_at_startup() -> Outcome {
     let dir = tempfile::tempdir()?;
     let ours = certificates(&dir.path().join("ours")).await?;
     let theirs = certificates(&dir.path().join("theirs")).await?;

@@ -53,7 +53,7 @@ const REFUSED: [(&str, &str); 8] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn definitions_of_doris_and_starrocks_are_held_or_refused_by_name() -> Outcome {
+async fn doris_and_starrocks_definitions_are_accepted_or_rejected_with_a_reason() -> Outcome {
     let cluster = Cluster::builder().brokers(0).start().await?;
     cluster.sql().run("CREATE DATABASE d").await?;
     let mut sql = cluster.sql().in_database("d");

@@ -56,7 +56,7 @@ async fn wrong_statements_name_what_is_wrong() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_is_not_there_is_named() -> Outcome {
+async fn a_missing_snapshot_is_reported() -> Outcome {
     let cluster = Cluster::builder().start().await?;
     let mut sql = with_rows(&cluster, 10).await?;
     let location = cluster.location("r");
@@ -150,10 +150,10 @@ fn files_below(dir: &Path) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_fails_the_load_and_keeps_what_was_there() -> Outcome {
+async fn a_full_disk_fails_the_load_and_keeps_existing_rows() -> Outcome {
     let parent = tempfile::tempdir()?;
     let Some(disk) = SmallDisk::mount(&parent.path().join("disk"), 24) else {
-        let test = "bad_input::a_full_disk_fails_the_load_and_keeps_what_was_there";
+        let test = "bad_input::a_full_disk_fails_the_load_and_keeps_existing_rows";
         coffer_stdx::testing::skip(test, "this user may not mount a small file system");
         return Ok(());
     };

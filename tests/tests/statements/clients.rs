@@ -73,7 +73,7 @@ async fn sqlalchemy_works() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dbeaver_and_grafana_find_their_way() -> Outcome {
+async fn dbeaver_and_grafana_queries_work() -> Outcome {
     python("pymysql", "check_tools.py").await
 }
 
@@ -199,7 +199,7 @@ async fn fails_over(mut command: Command, database: &str) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jdbc_takes_several_addresses() -> Outcome {
+async fn jdbc_fails_over_between_addresses() -> Outcome {
     let present = if Path::new(JDBC).is_file() { "true" } else { "false" };
     if !installed("java", Command::new("javac").arg("-version")).await?
         || !installed("libmariadb-java", &mut Command::new(present)).await?
@@ -216,7 +216,7 @@ async fn jdbc_takes_several_addresses() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pymysql_takes_one_address_after_the_other() -> Outcome {
+async fn pymysql_tries_addresses_in_turn() -> Outcome {
     let python = coffer_stdx::testing::python();
     if !installed("pymysql", Command::new(&python).args(["-c", "import pymysql"])).await? {
         return Ok(());

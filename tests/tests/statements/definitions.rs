@@ -40,7 +40,7 @@ const TWO: &str =
     "PARTITION BY RANGE(k) (PARTITION p1 VALUES LESS THAN (\"10\"), PARTITION p2 VALUES LESS THAN (\"20\"))";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partitions_come_and_go_and_come_back() -> Outcome {
+async fn partitions_are_added_dropped_and_recovered() -> Outcome {
     let (cluster, mut sql) = cluster(1).await?;
     sql.run(&table("t", TWO, "")).await?;
     sql.run("INSERT INTO t VALUES (1, 'a'), (11, 'b')").await?;
@@ -93,7 +93,7 @@ async fn partitions_come_and_go_and_come_back() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lists_take_their_keys_and_survive_a_backup() -> Outcome {
+async fn list_partitions_route_their_keys_and_survive_a_backup() -> Outcome {
     let (cluster, mut sql) = cluster(1).await?;
     let list =
         "PARTITION BY LIST(v) (PARTITION north VALUES IN ('oslo', 'turku'), PARTITION rest VALUES IN ('lima', NULL))";
@@ -210,7 +210,7 @@ async fn views_are_read_and_shown_and_follow_their_database() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn views_follow_a_renamed_database_come_back_and_say_what_they_miss() -> Outcome {
+async fn views_follow_a_renamed_database_are_recoverable_and_report_missing_objects() -> Outcome {
     let (cluster, mut sql) = cluster(1).await?;
     sql.run(&table("t", "", "")).await?;
     sql.run("INSERT INTO t VALUES (1, 'a'), (2, 'b')").await?;
@@ -259,7 +259,7 @@ async fn views_follow_a_renamed_database_come_back_and_say_what_they_miss() -> O
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dynamic_partitions_are_made_dropped_and_put_to_sleep() -> Outcome {
+async fn dynamic_partitions_are_created_dropped_and_disabled() -> Outcome {
     let (cluster, mut sql) = cluster(1).await?;
     let properties = ", \"dynamic_partition.time_unit\" = \"DAY\", \"dynamic_partition.end\" = \"2\", \
                       \"dynamic_partition.prefix\" = \"p\", \"dynamic_partition.start\" = \"-1\"";
@@ -347,7 +347,7 @@ async fn dynamic_partitions_have_buckets_and_replicas_of_their_own_and_bounds() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_colocation_group_lies_together_and_shows_say_where() -> Outcome {
+async fn a_colocation_group_is_placed_together_and_shown() -> Outcome {
     let (cluster, mut sql) = cluster(2).await?;
     let group = ", \"colocate_with\" = \"g\"";
     sql.run(&table("other", "", "")).await?;
@@ -389,7 +389,7 @@ async fn a_colocation_group_lies_together_and_shows_say_where() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_only_other_systems_use_is_kept_told_and_carried() -> Outcome {
+async fn unused_doris_and_starrocks_properties_are_kept_reported_and_restored() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(1).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;

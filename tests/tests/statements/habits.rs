@@ -55,7 +55,7 @@ async fn values_are_read_and_printed_as_expected() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn show_and_select_say_what_was_asked() -> Outcome {
+async fn show_and_select_return_the_requested_rows() -> Outcome {
     let (_cluster, mut sql) = cluster().await?;
     sql.run(
         "CREATE TABLE Parts (k INT NOT NULL) DUPLICATE KEY(k)
@@ -86,7 +86,7 @@ async fn show_and_select_say_what_was_asked() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_query_ends_when_its_time_is_over() -> Outcome {
+async fn a_query_ends_at_its_timeout() -> Outcome {
     let (_cluster, mut sql) = cluster().await?;
     sql.run("CREATE TABLE n (k INT) DISTRIBUTED BY HASH(k) BUCKETS 1 PROPERTIES (\"replication_num\" = \"1\")").await?;
     sql.run("INSERT INTO n VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9), (10)").await?;

@@ -34,7 +34,7 @@ async fn counters(sql: &mut Sql) -> anyhow::Result<Vec<Vec<String>>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_with_equal_keys_become_one_and_stay_so_through_a_backup() -> Outcome {
+async fn rows_with_equal_keys_merge_and_stay_merged_after_a_restore() -> Outcome {
     let cluster = Cluster::builder().backends(2).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
@@ -103,7 +103,7 @@ async fn rows_with_equal_keys_become_one_and_stay_so_through_a_backup() -> Outco
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deletes_take_older_rows_alone_on_every_replica_and_in_backups() -> Outcome {
+async fn deletes_remove_only_older_rows_on_every_replica_and_in_backups() -> Outcome {
     let cluster = Cluster::builder().backends(3).start().await?;
     let mut sql = cluster.sql();
     sql.run("CREATE DATABASE d").await?;
@@ -225,7 +225,7 @@ async fn keep_loading(mut sql: Sql, loaded: Arc<AtomicI64>, stop: Arc<AtomicBool
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_hold_the_rows_of_their_moment_while_rowsets_are_merged() -> Outcome {
+async fn backups_are_point_in_time_during_compaction() -> Outcome {
     const BACKUPS: usize = 3;
     let cluster = Cluster::builder().backends(2).start().await?;
     let mut sql = cluster.sql();

@@ -32,7 +32,7 @@ async fn line(sql: &mut Sql, query: &str) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn columns_come_and_go_and_backups_have_those_of_their_moment() -> Outcome {
+async fn columns_are_added_and_dropped_and_backups_keep_their_schema() -> Outcome {
     let (cluster, mut sql) = cluster(2).await?;
     sql.run(&format!("CREATE TABLE d.t {COUNTS}")).await?;
     sql.run("INSERT INTO d.t VALUES (1, 1), (2, 2)").await?;
@@ -83,7 +83,7 @@ async fn columns_come_and_go_and_backups_have_those_of_their_moment() -> Outcome
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn types_widen_and_columns_get_other_names() -> Outcome {
+async fn types_widen_and_columns_are_renamed() -> Outcome {
     let (_cluster, mut sql) = cluster(1).await?;
     sql.run(
         "CREATE TABLE d.t (k INT, v VARCHAR(3), n INT, d DATE) DUPLICATE KEY (k) DISTRIBUTED BY HASH (k) BUCKETS 1",
@@ -103,7 +103,7 @@ async fn types_widen_and_columns_get_other_names() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_scripts_send_around_backups_is_understood() -> Outcome {
+async fn statements_used_by_backup_scripts_are_supported() -> Outcome {
     let (_cluster, mut sql) = cluster(1).await?;
     // Databases have properties, and an empty one can be backed up.
     sql.run(

@@ -59,7 +59,7 @@ async fn every_type_holds_its_extremes() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn databases_and_tables_come_and_go() -> Outcome {
+async fn databases_and_tables_are_created_and_dropped() -> Outcome {
     let (_cluster, mut sql) = cluster().await?;
     sql.run(&create("t", 2, 1)).await?;
     assert_eq!(sql.table("SHOW TABLES").await?, [["t"]]);
@@ -89,7 +89,7 @@ async fn databases_and_tables_come_and_go() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn inserts_check_and_selects_answer() -> Outcome {
+async fn inserts_are_validated_and_selects_return_rows() -> Outcome {
     let (_cluster, mut sql) = cluster().await?;
     sql.run(
         "CREATE TABLE s (k INT NOT NULL, v VARCHAR(10) DEFAULT \"none\", n DECIMAL(8,2)) DUPLICATE KEY(k)

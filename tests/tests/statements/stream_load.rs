@@ -20,7 +20,7 @@ async fn with_table() -> anyhow::Result<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_counts_rows_and_a_label_loads_once() -> Outcome {
+async fn a_response_counts_rows_and_a_label_loads_once() -> Outcome {
     let cluster = with_table().await?;
     let load = StreamLoad::new(cluster.frontend(), "d", "t").header("label", "one");
     let answer = load.must_succeed(csv(1, 0, 1_000)).await?;
@@ -61,7 +61,7 @@ async fn bad_rows_fail_a_load_unless_they_are_allowed() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_not_there_is_named() -> Outcome {
+async fn missing_objects_are_reported() -> Outcome {
     let cluster = with_table().await?;
     let frontend = cluster.frontend();
     for (database, table, named) in [("d", "nothing", "nothing"), ("nowhere", "t", "nowhere")] {
@@ -246,7 +246,7 @@ async fn headers_choose_rows_and_set_columns() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_without_a_timeout_has_that_of_the_cluster() -> Outcome {
+async fn a_load_without_a_timeout_uses_the_cluster_default() -> Outcome {
     let cluster = with_table().await?;
     cluster.sql().run("ADMIN SET FRONTEND CONFIG (\"load_timeout_s\" = \"1\")").await?;
     // A client that sends one row and then stalls.
@@ -268,7 +268,7 @@ async fn a_load_without_a_timeout_has_that_of_the_cluster() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_process_says_that_it_is_well() -> Outcome {
+async fn every_process_reports_healthy() -> Outcome {
     let cluster = Cluster::builder().backends(1).brokers(1).start().await?;
     for node in cluster.nodes() {
         let (status, text) = get(node, "/api/health").await?;

@@ -43,7 +43,7 @@ async fn started(frontends: usize) -> anyhow::Result<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_precommitted_load_survives_kill_9_of_everybody_and_is_in_no_backup_before_its_commit() -> Outcome {
+async fn a_precommitted_load_survives_all_crashes_and_is_in_no_backup_until_committed() -> Outcome {
     let cluster = started(3).await?;
     let load = precommit(&cluster, "first", 0).await?;
     let other = precommit(&cluster, "second", 100).await?;
@@ -98,7 +98,7 @@ async fn a_precommitted_load_survives_kill_9_of_everybody_and_is_in_no_backup_be
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_that_nobody_ends_expires_and_one_that_is_restored_over_is_aborted() -> Outcome {
+async fn an_abandoned_load_expires_and_one_that_is_restored_over_is_aborted() -> Outcome {
     let cluster = started(1).await?;
     let mut sql = cluster.sql();
     StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(1, 0, 10)).await?;
@@ -143,7 +143,7 @@ async fn a_load_that_nobody_ends_expires_and_one_that_is_restored_over_is_aborte
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_is_kept_to_the_partitions_it_names() -> Outcome {
+async fn a_load_is_restricted_to_the_named_partitions() -> Outcome {
     let cluster = started(1).await?;
     let load = StreamLoad::new(cluster.frontend(), "d", "t").header("max_filter_ratio", "1");
     let answer = load.clone().header("partitions", "p01, p03").must_succeed(csv(1, 0, 300)).await?;
@@ -160,7 +160,7 @@ async fn a_load_is_kept_to_the_partitions_it_names() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_goes_over_what_a_load_waits_for_and_both_can_come_back() -> Outcome {
+async fn a_restore_replaces_data_with_an_unpublished_load_and_both_are_recoverable() -> Outcome {
     let cluster = started(1).await?;
     let mut sql = cluster.sql();
     StreamLoad::new(cluster.frontend(), "d", "t").must_succeed(csv(1, 0, 100)).await?;

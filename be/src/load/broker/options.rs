@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_names_what_cannot_be_loaded() {
+    fn check_reports_unsupported_clauses() {
         let listed_twice =
             v1::FileGroup { columns: names(&["id"]), path_columns: names(&["ID"]), ..Default::default() };
         for (group, path, kind, word) in [

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn values_convert_when_they_survive_it() {
+    fn values_are_converted_if_they_fit() {
         let columns = vec![
             ("NAME", names(vec![Some("a"), None, Some("twenty characters and more"), Some("d")])),
             ("id", ids(vec![Some(1), Some(2), Some(3), Some(1 << 40)])),
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_computed_and_instants_are_times_of_a_zone() {
+    fn columns_are_computed_and_instants_use_the_time_zone() {
         let mut wide = schema();
         wide.columns[1].kind = ColumnType::DateTime { scale: 0 };
         let zoned = |values| -> ArrayRef { Arc::new(TimestampMillisecondArray::from(values).with_timezone("UTC")) };

@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_without_end_is_refused() {
+    fn an_overlong_line_is_rejected() {
         let mut reader = Reader::new(shape(",", "\n"));
         reader.feed(&vec![b'x'; LINE_BYTES + 1]);
         assert!(reader.next_record().unwrap_err().message().contains("line_delimiter"));
@@ -466,13 +466,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn chunks_do_not_matter(text in "[ab,\"\\\\|\r\n]{0,60}", chunk in 1_usize..9, enclose in any::<bool>()) {
+        fn chunk_boundaries_do_not_change_the_result(text in "[ab,\"\\\\|\r\n]{0,60}", chunk in 1_usize..9, enclose in any::<bool>()) {
             let shape = if enclose { enclosed() } else { shape(",", "\n") };
             prop_assert_eq!(read(&shape, text.as_bytes(), chunk), read(&shape, text.as_bytes(), 1_000));
         }
 
         #[test]
-        fn what_is_quoted_reads_back(fields in proptest::collection::vec("[ab,\"\\\\\r\n]{0,8}", 1..5)) {
+        fn quoted_fields_round_trip(fields in proptest::collection::vec("[ab,\"\\\\\r\n]{0,8}", 1..5)) {
             let quote = |field: &String| format!("\"{}\"", field.replace('\\', "\\\\").replace('"', "\"\""));
             let line = fields.iter().map(quote).collect::<Vec<_>>().join(",");
             let wanted: Vec<String> = fields.iter().map(|field| format!("[{field}]")).collect();

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taken_label_says_what_became_of_it() {
+    fn a_duplicate_label_reports_the_existing_status() {
         let taken = |reason: Reason| Error::already_exists("any wording").with_reason(reason);
         assert_eq!(existing_status(&taken(Reason::LabelFinished)), Some("FINISHED"));
         assert_eq!(existing_status(&taken(Reason::LabelRunning)), Some("RUNNING"));

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_half_of_a_load_names_what_and_how() {
+    fn two_phase_requests_name_the_transaction_and_operation() {
         let client = SocketAddr::from(([127, 0, 0, 1], 1));
         let ask = |pairs: &[(&'static str, &str)]| {
             let mut headers = HeaderMap::new();

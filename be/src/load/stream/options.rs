@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_take_values_and_other_columns() {
+    fn columns_can_be_assigned_constants_and_other_columns() {
         let options = parse(&[("columns", "a, `b x`,c = 'it, is',d=-1 , e = NULL, f = `b x`, g = true")]).unwrap();
         assert_eq!(options.columns.unwrap(), ["a", "b x"]);
         let constant = |text: &str| Assigned::Constant(Some(text.to_owned()));
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn json_is_cut_as_the_headers_say() {
+    fn json_headers_are_parsed() {
         let json = |headers: &[(&str, &str)]| {
             let parsed = parse(&[&[("format", "JSON")], headers].concat());
             parsed.map(|options| match options.format {
@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_done_is_refused_by_name() {
+    fn unsupported_headers_are_rejected_by_name() {
         for (name, value) in [
             ("where", "a > b"),
             ("format", "orc"),

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_fields_are_those_clients_know() {
+    fn reply_fields_match_what_clients_expect() {
         let reply = Reply::new("l", "").fail(&Error::invalid("no such column"));
         let json: serde_json::Value = serde_json::from_str(&reply.json()).unwrap();
         let names = "TxnId Label Comment TwoPhaseCommit Status Message NumberTotalRows NumberLoadedRows \

@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_do_not_fit_are_counted_and_explained() {
+    fn invalid_rows_are_counted_and_explained() {
         let (total, rejects, rows) =
             parse(&[], "1\ta\nx\tb\n2\n3\tc\td\n\\N\te\n4\t\\N\n5\ttwenty characters and more\n").unwrap();
         assert_eq!((total, rejects.count()), (7, 5));
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_field_of_a_number_is_null_or_a_row_with_a_clear_reason() {
+    fn an_empty_numeric_field_is_null_or_rejected_with_a_clear_reason() {
         let load = |nullable, header: &[(&str, &str)]| {
             let options = Options::parse(|name| {
                 header.iter().find(|(known, _)| *known == name).map(|(_, value)| value.as_bytes())
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn lenient_loads_turn_misfits_into_null_where_that_is_allowed() {
+    fn lenient_loads_turn_invalid_values_into_null_in_nullable_columns() {
         let (_, rejects, rows) = parse(&[("strict_mode", "false")], "1\ttwenty characters and more\nx\ta\n").unwrap();
         assert_eq!(rejects.count(), 1);
         assert!(rows.contains("| 1  | "), "{rows}");

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_come_out_whatever_the_chunks() {
+    fn bodies_decompress_with_any_chunk_size() {
         let text: Vec<u8> = (0..50_000_u32).flat_map(|n| n.wrapping_mul(2_654_435_761).to_le_bytes()).collect();
         let wanted = [text.as_slice(), b"more"].concat();
         for compression in PACKED {
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_unpacks_to_much_more_does_so_in_pieces() {
+    fn a_highly_compressed_body_is_decompressed_in_slices() {
         for compression in PACKED {
             let body = pack(compression, &vec![b'x'; 8 << 20]);
             let (plain, longest) = plain(compression, &body, body.len()).unwrap();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_that_are_cut_short_or_packed_otherwise_are_refused() {
+    fn truncated_bodies_and_other_formats_are_rejected() {
         // Enough data for more than one LZ4 block.
         let mut random = 7_u64;
         let text: Vec<u8> = std::iter::repeat_with(|| {

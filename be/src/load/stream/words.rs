@@ -284,7 +284,7 @@ mod tests {
     use coffer_stdx::ErrorKind;
 
     #[test]
-    fn a_part_ends_at_a_comma_of_its_own_level() {
+    fn an_item_ends_at_a_top_level_comma() {
         let mut words = Words::new("columns", "f(a, ')', \"\\\",\") + `x,` , b");
         assert_eq!(words.up_to_comma(), "f(a, ')', \"\\\",\") + `x,`");
         assert!(words.eat_sign(",") && words.up_to_comma() == "b" && words.at_end());
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_condition_is_refused_with_its_place() {
+    fn invalid_conditions_are_rejected_with_their_position() {
         for (text, part) in [
             ("", "a name expected at its end"),
             ("a", "a comparison expected at its end"),

@@ -103,7 +103,7 @@ fn a_restore_has_the_rows_of_its_snapshot_whatever_it_reuses() {
 }
 
 #[test]
-fn merged_rowsets_are_taken_only_with_a_proof() {
+fn merged_rowsets_are_reused_only_with_a_proof() {
     let taken = |wanted: &TabletMeta, donor: &TabletMeta, same_lineage| {
         let meta = apply(wanted, &spans(wanted, donor, same_lineage));
         meta.files().map(|file| file.blake3.as_str()).collect::<Vec<_>>().join(" ")

@@ -123,7 +123,7 @@ async fn a_standby_is_not_compacted_and_hashes_a_file_again_once_it_was_modified
 }
 
 #[tokio::test]
-async fn a_standby_with_too_many_rowsets_takes_the_load_that_lets_compaction_start() {
+async fn a_standby_with_too_many_rowsets_accepts_the_load_that_starts_compaction() {
     let backend = Backend::new().await;
     backend.load(2, 2, &[(10, &[1])]);
     let (store, mut meta) = (&backend.ctx.store, TabletMeta::clone(&backend.meta(10)));

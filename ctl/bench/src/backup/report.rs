@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missed_is_said() {
+    fn missed_targets_are_flagged() {
         let mut report = Report::default();
         let [two, three] = [2, 3].map(|seconds| vec![Duration::from_secs(seconds)]);
         report.ratio("a", (&three, &two), Wanted::AtMost(1.5));

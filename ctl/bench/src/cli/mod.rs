@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn bench_is_a_command_and_has_commands() {
+    fn bench_parses_with_and_without_a_subcommand() {
         let parse = |line: &str| BenchArgs::try_parse_from(line.split(' '));
         let plain = parse("bench --dir /d --scale 2").unwrap();
         assert_eq!((plain.dir, plain.scale, plain.other.is_none()), (Some(PathBuf::from("/d")), 2.0, true));

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_made_and_a_changed_one_is_found() {
+    fn compare_detects_a_changed_file() {
         let dir = tempfile::tempdir().unwrap();
         let (one, two) = (dir.path().join("1"), dir.path().join("2"));
         let files = Files::make(&one, 3, BLOCK as u64 + 5).unwrap();

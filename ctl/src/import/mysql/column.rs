@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn every_type_gets_one_that_holds_its_range() {
+    fn every_type_maps_to_one_that_holds_its_range() {
         let unsigned = |name| SourceColumn { unsigned: true, ..column(name) };
         let digits = |name, precision| SourceColumn { precision, ..column(name) };
         let text =

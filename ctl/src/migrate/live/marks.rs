@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn no_mark_travels() {
+    fn migration_properties_are_not_copied() {
         let marks = [MIGRATION, SOURCE, LABELS, OPENED, CUTOVER, WAS_READ_ONLY, MOVED_TO];
         assert!(!marks.into_iter().any(database::is_portable));
     }

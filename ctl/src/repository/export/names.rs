@@ -34,7 +34,7 @@ mod tests {
     use std::path::{Component, Path};
 
     #[test]
-    fn ordinary_names_stay() {
+    fn ordinary_names_are_unchanged() {
         for name in ["orders", "Line-item_2", "订单"] {
             assert_eq!(directory(name), name);
         }

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_file_is_followed_by_another_and_only_an_empty_table_has_an_empty_one() {
+    fn files_roll_over_and_only_an_empty_table_has_an_empty_file() {
         for (tablets, files) in [(0, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
             let dir = tempfile::tempdir().unwrap();
             let limit = PartLimit { rows: 2, ..PART_LIMIT };

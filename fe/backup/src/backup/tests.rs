@@ -56,7 +56,7 @@ fn repeating_every_action_changes_nothing() {
 }
 
 #[test]
-fn every_task_may_fail_once_and_every_leader_may_go() {
+fn survives_any_single_task_failure_or_leader_change() {
     let mut plain = World::backup();
     plain.run();
     for at in 0..plain.begun.len() {
@@ -114,7 +114,7 @@ fn down(for_ms: u64) -> Health {
 }
 
 #[test]
-fn a_backend_that_is_away_is_passed_over_while_others_have_the_tablets() {
+fn a_down_backend_is_skipped_if_others_have_its_tablets() {
     for gone in [down(0), down(GIVE_UP_AFTER_MS), Health::Gone] {
         let mut world = World::backup();
         let backend = *world.health.keys().nth(1).unwrap();
@@ -147,7 +147,7 @@ fn uploading() -> (World, u32, BackendId, Vec<TabletId>) {
 }
 
 #[test]
-fn a_lost_backend_costs_nothing_though_all_others_merged_the_version_away() {
+fn survives_backend_loss_after_others_compacted_the_pinned_version() {
     for lost in [down(MOVE_AFTER_MS), Health::Gone] {
         for leader_too in [false, true] {
             let (mut world, _, backend, _) = uploading();
@@ -168,7 +168,7 @@ fn a_lost_backend_costs_nothing_though_all_others_merged_the_version_away() {
 }
 
 #[test]
-fn links_of_uploaded_parts_go_once_a_job_takes_long() {
+fn a_long_job_unlinks_uploaded_parts() {
     let (mut world, _, backend, waiting) = uploading();
     let all = world.linked.len();
     world.cut_off.insert(backend);
@@ -182,7 +182,7 @@ fn links_of_uploaded_parts_go_once_a_job_takes_long() {
 }
 
 #[test]
-fn a_backend_that_alone_has_a_snapshot_is_waited_for_while_its_machine_starts() {
+fn waits_for_the_only_snapshot_holder_to_reboot() {
     for (away, over) in [(AWAIT_HOLDER_MS - 20_000, "UPLOADING"), (AWAIT_HOLDER_MS, "CANCELLED")] {
         let mut world = World::backup();
         let (tablet, _) = tablets(job(&world)).next().unwrap();
@@ -199,7 +199,7 @@ fn a_backend_that_alone_has_a_snapshot_is_waited_for_while_its_machine_starts() 
 }
 
 #[test]
-fn a_backend_that_stored_something_has_the_time_of_a_restart() {
+fn a_backend_with_upload_progress_gets_time_to_restart() {
     let (mut world, number, backend, tablets) = uploading();
     let key = Key::Upload(number);
     let tablets = tablets.iter().map(|tablet| (*tablet, 0)).collect();
@@ -218,7 +218,7 @@ fn a_backend_that_stored_something_has_the_time_of_a_restart() {
 }
 
 #[test]
-fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
+fn work_moves_off_the_only_backend_that_cannot_reach_the_repository() {
     let (mut world, _, backend, tablets) = uploading();
     world.cut_off.insert(backend);
     // While the frontend cannot reach the repository either, moving the part would not help.
@@ -236,7 +236,7 @@ fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
 }
 
 #[test]
-fn parts_do_not_wander_among_backends_that_all_upload_in_vain() {
+fn parts_do_not_move_between_stalled_backends() {
     let (mut world, _, _, _) = uploading();
     world.cut_off = world.health.keys().copied().collect();
     let until = world.now_ms + 90 * 60_000;
@@ -305,7 +305,7 @@ fn the_timeout_and_a_cancel_end_the_job_in_every_state() {
 }
 
 #[test]
-fn a_timeout_tells_what_held_the_job_up() {
+fn a_timeout_reports_the_last_task_error() {
     let (mut world, number, backend, _) = uploading();
     let key = Key::Upload(number);
     world.cut_off.insert(backend);
@@ -334,7 +334,7 @@ fn a_leader_whose_clock_is_ahead_ends_no_job() {
 }
 
 #[test]
-fn time_counts_however_often_leaders_change_and_whatever_their_clocks_say() {
+fn elapsed_time_accumulates_across_leader_changes_and_clock_skew() {
     const TIMEOUT_MS: u64 = 600_000;
     for leader_lasts_ms in [1_100, 3_000, 45_000, 400_000, 10 * TIMEOUT_MS] {
         let mut world = World::backup();
@@ -389,7 +389,7 @@ fn sweep(world: &mut World) {
 }
 
 #[test]
-fn the_repository_is_looked_through_again_until_nothing_can_be_left() {
+fn sweeps_repeat_until_no_leftovers_are_possible() {
     let mut world = cancelled();
     let Sweep::At(at) = job(&world).sweep else { panic!("{:?}", job(&world).sweep) };
     assert_eq!((removals(&world), job(&world).is_done()), (1, false));
@@ -403,7 +403,7 @@ fn the_repository_is_looked_through_again_until_nothing_can_be_left() {
 }
 
 #[test]
-fn leftovers_are_not_given_up_while_rights_are_missing_or_a_backend_is_away() {
+fn sweeps_continue_while_access_is_denied_or_a_backend_is_down() {
     for away in [false, true] {
         let mut world = cancelled();
         let Sweep::At(at) = job(&world).sweep else { panic!() };
@@ -428,7 +428,7 @@ fn leftovers_are_not_given_up_while_rights_are_missing_or_a_backend_is_away() {
 }
 
 #[test]
-fn a_commit_that_may_be_there_already_is_asked_for_once_before_time_runs_out() {
+fn a_possibly_written_commit_is_retried_once_before_timing_out() {
     let mut world = World::backup();
     world.run_until(|world| world.name() == "UPLOAD_INFO");
     world.now_ms += 86_400_000;
@@ -445,7 +445,7 @@ fn a_commit_that_may_be_there_already_is_asked_for_once_before_time_runs_out() {
 }
 
 #[test]
-fn what_this_frontend_writes_is_awaited_before_its_leftovers_are_removed() {
+fn cleanup_waits_for_in_flight_frontend_writes() {
     let mut world = World::backup();
     world.run_until(|world| world.name() == "UPLOAD_INFO");
     world.memory.started(&Task { key: Key::Info, backend: None, tablets: Vec::new() });

@@ -122,7 +122,7 @@ fn write_golden() {
 }
 
 #[test]
-fn copied_accounts_follow_their_originals_and_others_stay() {
+fn copied_accounts_are_synced_with_their_source_and_others_are_kept() {
     let (mut original, mut state) = (source(), cluster());
     state.users.insert("ops".to_owned(), User::default());
     let mut copy = |original: &State, cluster: &str| {

@@ -107,7 +107,7 @@ mod tests {
     const B: BackendId = BackendId(1);
 
     #[test]
-    fn every_kind_has_one_row_that_agrees_with_what_callers_of_other_parts_do() {
+    fn every_kind_has_one_row_consistent_with_is_transient() {
         for kind in ErrorKind::ALL {
             assert_eq!(CLASSES.iter().filter(|(row, _)| *row == kind).count(), 1, "{kind}");
             assert_eq!(is_passing(kind), kind.is_transient() || kind == ErrorKind::Cancelled, "{kind}");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_denied_to_keys_that_were_replaced_is_tried_again() {
+    fn a_denial_of_replaced_credentials_is_retried() {
         let expired = || Error::denied("ExpiredToken: set a new s3.session_token");
         assert_eq!(verdict(Key::Upload(1), expired().kind(), 1), Verdict::End);
         let renewed = with_new_keys(expired());

@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_snapshot_task_could_not_link_is_a_bad_replica() {
+    fn a_failed_link_marks_the_replica_bad() {
         let mut memory = Memory::default();
         let failures = vec![(T, Error::not_found("gone"))];
         let sizes = BTreeMap::new();
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_that_were_passed_over_are_named_up_to_a_bound() {
+    fn skipped_replicas_are_listed_up_to_a_limit() {
         let mut memory = Memory::default();
         assert!(memory.passed_over().is_empty());
         memory.bad.insert((T, B), Error::corrupt("wrong bytes"));
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upload_of_broken_files_makes_the_snapshot_again_and_then_leaves_the_replica() {
+    fn a_corrupt_upload_relinks_and_then_abandons_the_replica() {
         let mut memory = Memory::default();
         memory.links.add(T, B, 1);
         memory.links.add(T, BackendId(2), 1);

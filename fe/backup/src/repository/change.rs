@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_done_is_refused() {
+    fn unsupported_options_are_refused() {
         let s3 = |pairs| create(RepositoryAccess::S3, "s3://b/p", pairs);
         for (statement, says) in [
             (s3(&[("delete_if_exists", "true")]), "READ ONLY"),

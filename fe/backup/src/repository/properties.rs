@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_taken_out_and_one_direction_is_stronger_than_both() {
+    fn limits_are_extracted_and_a_directional_limit_wins() {
         let (change, rest) = limits(properties(&[("max_bytes_per_second", "2K"), ("s3.region", "x")])).unwrap();
         assert_eq!(change, RateChange { upload: Some(2_048), download: Some(2_048) });
         assert_eq!(rest, properties(&[("s3.region", "x")]));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_classic_brokers_are_understood_where_they_mean_something() {
+    fn broker_aliases_are_translated_for_s3_locations_only() {
         let given =
             [("fs.s3a.endpoint", "h"), ("FS.S3A.ACCESS.KEY", "a"), ("fs.s3a.secret.key", "s"), ("provider", "x")];
         let ours = [("s3.endpoint", "h"), ("s3.access_key", "a"), ("s3.secret_key", "s"), ("provider", "x")];
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_written_as_they_are_read() {
+    fn limits_round_trip() {
         let limits_now = RateLimits { upload: 5, download: 0 };
         let change = limits(written(Some(limits_now))).unwrap().0;
         assert_eq!(change.of(RateLimits { upload: 1, download: 1 }), limits_now);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn removal_is_asked_for_in_one_word() {
+    fn delete_if_exists_accepts_only_true_or_false() {
         let read = |value: &str| removal(&mut properties(&[("delete_if_exists", value)]));
         assert_eq!(
             (read("false"), read("FALSE"), read("true"), read("True")),

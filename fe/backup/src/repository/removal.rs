@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unfinished_backup_is_meant_only_where_there_is_nothing_else() {
+    fn an_unfinished_backup_is_the_target_only_without_a_complete_one() {
         let (old, new) = ("2022-04-08-15-52-10", "2022-04-08-15-52-20");
         let entry =
             |timestamp: &str, status| SnapshotEntry { label: "l".to_owned(), timestamp: timestamp.to_owned(), status };

@@ -67,7 +67,7 @@ fn load(world: &mut World, visible: bool) {
 }
 
 #[test]
-fn the_switch_waits_for_loads_into_what_it_replaces_but_not_for_ever() {
+fn the_switch_waits_a_limited_time_for_pending_loads() {
     for comes in [true, false] {
         let mut world = World::restore(true);
         world.run_until(|world| world.name() == "COMMIT");
@@ -87,7 +87,7 @@ fn the_switch_waits_for_loads_into_what_it_replaces_but_not_for_ever() {
 }
 
 #[test]
-fn the_next_leader_waits_for_those_loads_as_long_again() {
+fn a_new_leader_restarts_the_wait_for_pending_loads() {
     for comes in [true, false] {
         let mut world = World::restore(true);
         world.run_until(|world| world.name() == "COMMIT");
@@ -130,7 +130,7 @@ fn repeating_every_action_changes_nothing() {
 }
 
 #[test]
-fn every_task_may_fail_once_and_every_leader_may_go() {
+fn survives_any_single_task_failure_or_leader_change() {
     let mut plain = World::restore(false);
     plain.run();
     for at in 0..plain.begun.len() {
@@ -150,7 +150,7 @@ fn steps(world: &mut World, count: usize) {
 }
 
 #[test]
-fn whenever_the_leader_goes_the_old_data_is_whole_or_the_new() {
+fn the_switch_is_atomic_across_a_leader_change_at_any_step() {
     let mut plain = World::restore(true);
     let before = plain.state.databases.clone();
     let old = tablets_of(&plain, "t");
@@ -217,7 +217,7 @@ fn a_permanent_error_ends_the_job_and_the_old_data_stays() {
 }
 
 #[test]
-fn bytes_that_came_wrong_once_are_fetched_again() {
+fn a_corrupt_download_is_retried() {
     let mut plain = World::restore(false);
     plain.run();
     let at = plain.begun.iter().position(|task| matches!(task.key, Key::Download(_))).unwrap();
@@ -279,7 +279,7 @@ fn homes(world: &World) -> Vec<Vec<BackendId>> {
 }
 
 #[test]
-fn a_backend_that_is_away_for_a_moment_is_waited_for() {
+fn waits_for_a_briefly_down_backend() {
     for stop in ["SNAPSHOTING", "DOWNLOADING", "COMMIT"] {
         let mut world = World::restore(false);
         world.run_until(|world| world.name() == stop);
@@ -295,7 +295,7 @@ fn a_backend_that_is_away_for_a_moment_is_waited_for() {
 }
 
 #[test]
-fn what_a_lost_backend_was_to_hold_goes_to_others() {
+fn replicas_of_a_lost_backend_move_to_others() {
     for lost in [Health::Gone, down(MOVE_AFTER_MS)] {
         for stop in ["PENDING", "SNAPSHOTING", "DOWNLOADING"] {
             let mut world = World::restore(false);
@@ -313,7 +313,7 @@ fn what_a_lost_backend_was_to_hold_goes_to_others() {
 }
 
 #[test]
-fn a_second_loss_moves_what_had_moved_and_finished_downloads_stay_done() {
+fn a_second_loss_moves_replicas_again_and_keeps_finished_downloads() {
     let mut world = World::restore(false);
     let backends: Vec<BackendId> = world.health.keys().copied().collect();
     world.run_until(|world| world.begun.iter().any(|task| matches!(task.key, Key::Download(_))));
@@ -329,7 +329,7 @@ fn a_second_loss_moves_what_had_moved_and_finished_downloads_stay_done() {
 }
 
 #[test]
-fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
+fn work_moves_off_the_only_backend_that_cannot_reach_the_repository() {
     let downloading = || {
         let mut world = World::restore(false);
         // With a transfer plan, the backend would copy from its peers.
@@ -372,7 +372,7 @@ fn a_backend_that_alone_does_not_reach_the_repository_is_relieved_by_others() {
 }
 
 #[test]
-fn a_backend_that_is_to_leave_takes_nothing_over() {
+fn a_decommissioning_backend_gets_no_moved_replicas() {
     for leaving in [false, true] {
         let mut world = World::restore(false);
         let backends: Vec<BackendId> = world.health.keys().copied().collect();
@@ -389,7 +389,7 @@ fn a_backend_that_is_to_leave_takes_nothing_over() {
 }
 
 #[test]
-fn without_another_backend_the_replicas_that_are_left_must_do_and_the_last_one_names_its_tablet() {
+fn without_a_spare_backend_replicas_are_dropped_and_losing_the_last_fails_the_job() {
     for stop in ["DOWNLOADING", "COMMIT"] {
         let mut world = World::restore(false);
         let backends: Vec<BackendId> = world.health.keys().copied().collect();
@@ -504,7 +504,7 @@ fn sources(world: &World) -> (u64, u64) {
 }
 
 #[test]
-fn each_tablet_is_read_once_whichever_task_fails_and_whenever_the_leader_goes() {
+fn each_tablet_is_read_once_despite_task_failures_and_leader_changes() {
     let (mut plain, _) = three_replicas();
     plain.run();
     assert_eq!(sources(&plain), (2, 4));

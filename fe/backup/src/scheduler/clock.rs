@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_goes_on_from_where_it_began_and_not_by_the_clock_of_the_machine() {
+    fn advances_from_its_base_independently_of_the_system_clock() {
         let clock = Clock::at(1_000);
         let first = clock.now_ms();
         assert!((1_000..1_000 + 60_000).contains(&first));

@@ -181,7 +181,7 @@ mod tests {
     use crate::job::action::Task;
 
     #[test]
-    fn errors_are_told_as_long_as_they_hold() {
+    fn errors_are_shown_only_while_they_apply() {
         let running = |error: Option<&str>, bytes_done| TaskProgress {
             running: true,
             error: error.map(str::to_owned),
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_stays_while_a_task_runs_and_goes_with_the_job() {
+    fn progress_is_kept_while_a_task_runs_and_removed_with_the_job() {
         let (board, job, key) = (ProgressBoard::default(), JobId(1), Key::Upload(1));
         assert_eq!(board.job(job), None);
         let mut memory = Memory::default();

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_young_transfer_counts_from_its_beginning() {
+    fn a_new_transfer_is_averaged_from_its_start() {
         let mut rate = Rate::default();
         assert_eq!(rate.per_second(at(1), 10), None);
         rate.note(at(0), 100);
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_one_counts_the_last_seconds_whatever_was_before() {
+    fn a_long_transfer_is_averaged_over_the_window_only() {
         let mut rate = Rate::default();
         for second in 0..=100 {
             rate.note(at(second), 1_000 * second);

@@ -144,7 +144,7 @@ mod tests {
     use coffer_stdx::Error;
 
     #[test]
-    fn only_what_is_certain_counts_against_the_clock_of_a_broker() {
+    fn clock_skew_excludes_the_ping_round_trip() {
         for (told, ahead) in [
             (0, None),
             (100_000, Some(0)),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_what_its_last_ping_said() {
+    fn broker_status_follows_the_last_ping() {
         let brokers = Brokers::default();
         let reply = PingReply { start_time_ms: 5, waiting: 2, ..PingReply::default() };
         assert_eq!(brokers.status("b", "h:1"), None);

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_stays_until_the_repository_answers_or_goes() {
+    fn a_fault_stays_until_the_repository_answers_or_is_dropped() {
         let health = Health::default();
         let (one, two) = (RepositoryId(1), RepositoryId(2));
         health.found(one, Err(Error::unavailable("refused")), 7);

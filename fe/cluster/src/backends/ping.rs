@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_where_no_broker_answers_gets_that_advice() {
+    fn another_server_on_the_broker_port_gives_a_hint() {
         for status in [
             Status::unimplemented(""),
             Status::unknown("grpc-status header missing, mapped from HTTP status code 404"),

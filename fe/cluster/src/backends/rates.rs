@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_change_and_every_leader_overrules_what_was_before() {
+    fn each_change_and_each_new_leader_raises_the_version() {
         let rates = Rates::default();
         let share = |upload| RateLimits { upload, download: 0 };
         let say = |upload| rates.say("k", share(upload)).version;
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_process_hears_overrules_what_all_hear() {
+    fn a_per_process_limit_overrides_the_general_one() {
         let rates = Rates::default();
         rates.lead(Some(1));
         let share = |upload| RateLimits { upload, download: 0 };
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn those_at_work_get_nearly_all_and_together_never_more() {
+    fn active_processes_get_nearly_all_of_the_limit_and_never_exceed_it() {
         for limit in [100, 12_345, 200 << 20] {
             for all in 1..=5 {
                 for at_work in 0..=all {

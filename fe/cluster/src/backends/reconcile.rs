@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_given_out_and_nobody_claims_is_garbage() {
+    fn only_allocated_and_unclaimed_tablets_are_garbage() {
         let claims = Claims::of(&state(4));
         let held = [4, 5, 99, 100, 1_000].map(TabletId);
         assert_eq!(claims.garbage(held), [TabletId(5), TabletId(99)]);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_jobs_are_stale_and_those_of_the_future_are_not() {
+    fn unknown_jobs_are_stale_unless_their_id_is_unallocated() {
         assert_eq!(stale_jobs(&state(4), &[JobId(7), JobId(200)]), [JobId(7)]);
     }
 }

@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_needs_is_surplus_only_while_all_others_are_whole() {
+    fn an_unlisted_replica_is_surplus_only_while_all_listed_ones_are_healthy() {
         let mut state = state();
         assert_eq!(found(&state, Replica::At(6)), [PLACE], "11 is not of the catalog: others remove it");
         for lacking in [Replica::At(4), Replica::Missing, Replica::Bad, Replica::Unknown] {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_waited_a_while_and_a_copy_in_between_begins_it_anew() {
+    fn a_drop_waits_for_the_grace_period_which_a_copy_restarts() {
         let (mut surplus, now) = (Surplus::default(), Instant::now());
         assert!(surplus.due(vec![PLACE], now).is_empty());
         assert!(surplus.due(vec![], now + SURPLUS_FOR).is_empty());

@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_that_are_named_one_after_the_other_are_all_known() {
+    fn held_jobs_accumulate_across_reports() {
         let registry = Registry::default();
         // A backend reports jobs when it registers, and again when a data directory recovers.
         registry.jobs_held(B, &[3, 4]);
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_without_a_working_directory_is_away() {
+    fn a_backend_without_a_usable_data_directory_is_down() {
         let registry = Registry::default();
         registry.add(B, "h:1");
         registry.up(B, &v1::Registered::default());
@@ -499,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_is_judged_by_a_report_of_its_living_backend() {
+    fn replica_state_needs_a_report_from_a_live_backend() {
         let registry = Registry::default();
         let look = |tablet| registry.look(|replica| replica(TabletId(tablet), B));
         let bad = v1::TabletStat { bad: true, ..stat(2, 0, 0) };
@@ -516,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_task_changed_is_known_at_once_and_an_older_report_does_not_undo_it() {
+    fn task_updates_apply_at_once_and_survive_an_older_report() {
         let registry = Registry::default();
         registry.add(B, "h:1");
         let version = || registry.tablet_stat(TabletId(1), B).map(|stat| stat.version);

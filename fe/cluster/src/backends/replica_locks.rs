@@ -74,7 +74,7 @@ mod tests {
     const PLACE: Place = (TabletId(10), BackendId(3));
 
     #[test]
-    fn what_is_being_copied_is_not_dropped_and_the_other_way_round() {
+    fn copying_and_dropping_exclude_each_other() {
         let keeping = Arc::new(Keeping::default());
         let (first, second) = (keeping.keep(PLACE).unwrap(), keeping.keep(PLACE).unwrap());
         drop(first);

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_sent_once_again_after_a_reconnect_and_never_after_its_result() {
+    fn a_task_is_resent_after_a_reconnect_but_not_after_its_result() {
         let tasks = open();
         let mut handle = tasks.submit(B, "a".to_owned(), work()).unwrap();
         assert_eq!(sent(&tasks), "task a 7");
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_handle_that_leaves_cancels() {
+    fn dropping_the_last_handle_cancels_the_task() {
         let tasks = open();
         let first = tasks.submit(B, "a".to_owned(), work()).unwrap();
         let second = tasks.submit(B, "a".to_owned(), work()).unwrap();
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancel_that_nobody_asked_for_is_answered_with_the_task_but_not_for_ever() {
+    fn a_stray_cancel_resends_the_task_a_limited_number_of_times() {
         let tasks = open();
         let mut handle = tasks.submit(B, "a".to_owned(), work()).unwrap();
         for _ in 0..MAX_STRAY_CANCELS {
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn who_transfers_under_a_limit_is_known_while_it_does() {
+    fn backends_with_rate_limited_transfers_are_tracked() {
         let tasks = open();
         let changes = tasks.carrying();
         let storage = |key: &str, brokers: &[&str]| {
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_fails_what_is_on_its_way() {
+    fn closing_fails_pending_tasks() {
         let tasks = open();
         let mut handle = tasks.submit(B, "a".to_owned(), work()).unwrap();
         tasks.progress(B, v1::TaskProgress { id: "a".to_owned(), progress: Some(v1::Progress::default()) });

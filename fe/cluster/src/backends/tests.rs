@@ -164,7 +164,7 @@ async fn a_task_survives_a_stream_that_breaks() {
 }
 
 #[tokio::test]
-async fn what_nobody_claims_is_dropped_and_released() {
+async fn unclaimed_tablets_are_dropped_and_stale_jobs_released() {
     // The backend gets a new cluster's first id, so no tablet in the catalog has that id.
     let fake = Fake { tablet: coffer_fe_meta::state::FIRST_ID, ..Fake::default() };
     let (_meta, backends, backend, _shutdown) = start_with(&fake).await;
@@ -204,7 +204,7 @@ async fn create_repository(meta: &Meta) {
 }
 
 #[tokio::test]
-async fn a_backend_that_reads_slowly_keeps_its_stream_and_hears_the_last_limit() {
+async fn a_slow_backend_keeps_its_stream_and_gets_the_latest_limit() {
     let fake = Fake::default();
     fake.stalled.send_replace(true);
     let (meta, backends, backend, _shutdown) = start_with(&fake).await;

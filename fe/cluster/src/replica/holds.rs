@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_held_table_waits_for_the_last_hold_but_not_for_ever() {
+    async fn a_load_waits_for_the_last_hold_up_to_a_timeout() {
         let (mut holds, table) = (Holds::default(), TableId(1));
         holds.wait(table).await;
         let (first, second) = (holds.hold(vec![table]), holds.hold(vec![table, TableId(2)]));

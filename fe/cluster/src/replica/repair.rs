@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_bad_missing_or_behind_is_copied_from_the_newest() {
+    fn bad_missing_and_lagging_replicas_are_copied_from_the_newest() {
         use Replica::{At, Bad, Missing, Unknown};
         let state = state(&[10]);
         assert!(found(&state, [At(5), At(6), At(5)]).is_empty());
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_is_behind_has_until_the_next_look() {
+    fn a_lagging_replica_has_until_the_next_scan() {
         let state = state(&[10]);
         let behind = |version| found(&state, [Replica::At(5), Replica::At(version), Replica::At(5)]);
         let (now, mut repairs) = (Instant::now(), Repairs::default());
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_replica_is_not_waited_with_and_no_backend_is_flooded() {
+    fn bad_replicas_are_copied_at_once_within_per_backend_limits() {
         let tablets: Vec<u64> = (10..110).collect();
         let state = state(&tablets);
         let (now, mut repairs) = (Instant::now(), Repairs::default());

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grants_are_added_and_taken_away_by_scope() {
+    fn grants_are_added_and_revoked_by_scope() {
         let set = |privileges: &[Privilege]| privileges.iter().copied().collect::<Privileges>();
         let table = |name: &str| Scope::Table("d".to_owned(), name.to_owned());
         let scopes = [Scope::Global, Scope::Database("d".to_owned()), table("t"), Scope::Resource("r".to_owned())];

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn like_knows_wildcards_escapes_and_backtracks() {
+    fn like_supports_wildcards_escapes_and_backtracking() {
         for (pattern, text, expected) in [
             ("%", "", true),
             ("", "", true),
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn where_case_matters_wildcards_and_escapes_are_the_same() {
+    fn case_sensitive_like_has_the_same_wildcards_and_escapes() {
         for (pattern, text, expected) in [
             ("S%", "S1", true),
             ("S%", "s1", false),

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_go_both_ways() {
+    fn names_round_trip() {
         for privilege in Privilege::ALL {
             assert_eq!(Privilege::from_word(privilege.name()), Some(privilege));
             assert_eq!(Privilege::from_word(&privilege.shown()), Some(privilege));

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_granted_is_nothing_held() {
+    fn an_account_without_grants_has_no_privileges() {
         let rights = Rights::none();
         for privilege in Privilege::ALL {
             assert!(!rights.holds(privilege) && !rights.holds_on_table(privilege, "d", "t"));
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_are_apart_and_usage_shows_nothing() {
+    fn resource_grants_are_separate_and_usage_makes_nothing_visible() {
         let scope = Scope::Resource("r".to_owned());
         let one = user(&scope, &[Privilege::Usage]);
         assert!(with(&one, |rights| rights.holds_on(Privilege::Usage, &scope)));
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_add_what_they_hold_and_root_holds_everything() {
+    fn roles_add_their_privileges_and_root_has_all() {
         let mut roles = BTreeMap::from([(
             "readers".to_owned(),
             Role { grants: Grants::global(&[Privilege::Select]), ..Role::default() },

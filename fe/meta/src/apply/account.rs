@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn users_come_and_go_and_root_stays() {
+    fn users_can_be_created_and_dropped_except_root() {
         let mut sample = Sample::new();
         sample.ok(&create("eve", &["admin"]));
         sample.ok(&create("eve@10.%", &[]));

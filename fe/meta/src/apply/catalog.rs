@@ -282,7 +282,7 @@ mod tests {
     use coffer_proto::ids::BackendId;
 
     #[test]
-    fn databases_come_and_go() {
+    fn databases_are_created_and_dropped() {
         let mut sample = Sample::new();
         let twice = Command::CreateDatabase { name: "db".to_owned() };
         assert_eq!(sample.refused(&twice).number(), 1007);
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_gets_ids_that_nothing_else_has() {
+    fn a_table_gets_unique_ids() {
         let sample = Sample::new();
         let table = sample.table();
         assert_eq!(table.partitions.len(), 2);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn dropping_a_table_takes_its_tablets_off_the_claims() {
+    fn dropping_a_table_releases_its_tablets() {
         let mut sample = Sample::new();
         assert_eq!(sample.state.claimed_tablets().len(), 4);
         let drop = Command::DropTable { db: sample.db, table: sample.table };

@@ -162,7 +162,7 @@ mod tests {
     use crate::error::ErrorKind;
 
     #[test]
-    fn a_cluster_is_born_once_with_two_users() {
+    fn a_cluster_is_bootstrapped_once_with_two_users() {
         let mut sample = Sample::new();
         let who = |user: &str| Who { user: user.to_owned(), ..Who::default() };
         let holds = |user: &str, privilege| sample.state.rights(&who(user)).unwrap().holds(privilege);

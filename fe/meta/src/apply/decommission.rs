@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn marks_are_set_and_taken_back_and_one_backend_stays() {
+    fn decommission_is_set_and_cancelled_and_one_backend_must_remain() {
         let mut sample = Sample::new();
         let all = sample.backends.clone();
         sample.refuses(&mark(&[BackendId(7)], true), ErrorKind::NotFound, "backend does not exist[7]");
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_written_only_when_it_is_set() {
+    fn the_decommission_flag_is_serialized_only_when_set() {
         let mut sample = Sample::new();
         let backend = |sample: &Sample| serde_json::to_string(&sample.state.backends[&sample.backends[0]]).unwrap();
         assert!(!backend(&sample).contains("decommissioned"));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_takes_the_place_of_a_replica_that_is_to_leave() {
+    fn a_copy_replaces_a_decommissioned_replica() {
         let mut sample = Sample::new();
         let swaps = swaps(&sample, "p1", 1);
         swap_all(&mut sample, swaps.clone(), false);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_loaded_since_the_copy_or_is_being_loaded_is_not_lost() {
+    fn a_swap_loses_no_newer_or_running_load() {
         let mut sample = Sample::new();
         sample.ok(&mark(&[sample.backends[0]], true));
         let p1 = sample.partition("p1");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_of_what_is_committed_replaces_what_is_lost() {
+    fn a_copy_at_the_committed_version_replaces_a_lost_replica() {
         let mut sample = Sample::new();
         let p1 = sample.partition("p1");
         let lost = |version| -> Vec<ReplicaSwap> {
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_recycle_bin_moves_too_and_the_backend_leaves_when_nothing_refers_to_it() {
+    fn recycled_replicas_move_too_and_an_unreferenced_backend_is_removed() {
         let mut sample = Sample::new();
         let backend = sample.backends[0];
         let remove = Command::Drain(DrainChange::Remove { backend });

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn frontends_are_added_with_ids_of_their_own_and_dropped_down_to_one_follower() {
+    fn frontends_get_unique_ids_and_one_follower_must_remain() {
         let mut state = State::default();
         adopt(&mut state, 1, ("a", 9010), 5).unwrap();
         add(&mut state, &list(&["b", "c"]), false, 6).unwrap();
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn one_process_takes_an_id() {
+    fn only_one_process_can_join_with_an_id() {
         let mut state = State::default();
         adopt(&mut state, 1, ("a", 9010), 5).unwrap();
         adopt(&mut state, 1, ("moved", 9011), 6).unwrap();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_only_so_many() {
+    fn the_number_of_frontends_is_limited() {
         let mut state = State::default();
         let many: Vec<(String, u16)> = (0..=MAX_FRONTENDS).map(|n| (format!("h{n}"), 1)).collect();
         assert_eq!(add(&mut state, &many, false, 1).unwrap_err().kind(), ErrorKind::Limit);

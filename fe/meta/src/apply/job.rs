@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_that_were_passed_over_are_warned_of_once() {
+    fn skipped_replicas_are_reported_once() {
         let mut sample = Sample::new();
         let job = JobId(sample.create(&Command::CreateBackup(sample.new_backup())));
         let advance = |from: &str, to, said: &[&str]| Command::AdvanceBackup {
@@ -410,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_backups_are_named() {
+    fn invalid_backups_are_rejected_with_a_reason() {
         let mut sample = Sample::new();
         let create = |change: &dyn Fn(&mut NewBackup)| {
             let mut new = Sample::new().new_backup();
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_report_of_an_upload_stays() {
+    fn the_first_report_of_an_upload_is_kept() {
         let mut sample = Sample::new();
         let job = sample.backup();
         let done = |part, name| Command::UploadDone { job, part, manifest: manifest(name) };
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_of_a_job_only_adds_up_and_jobs_of_before_begin_without() {
+    fn used_time_only_increases_and_defaults_to_zero_for_older_jobs() {
         let mut sample = Sample::new();
         let job = sample.backup();
         for (told, known) in [(5_000, 5_000), (5_000, 5_000), (4_000, 5_000), (7_000, 7_000)] {
@@ -550,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_left_in_a_repository_keeps_its_record_also_without_its_database() {
+    fn a_job_with_possible_repository_leftovers_outlives_its_database() {
         let mut sample = Sample::new();
         let cancelled = |sample: &mut Sample| {
             let job = sample.backup();

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_dropped_into_the_bin_or_for_good() {
+    fn partitions_are_dropped_to_the_bin_or_permanently() {
         let mut sample = Sample::new();
         let (db, table) = (sample.db, sample.table);
         let drop =
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_with_a_load_on_its_way_is_dropped_only_by_force() {
+    fn a_partition_with_a_pending_load_is_dropped_only_by_force() {
         let mut sample = Sample::new();
         let (db, table, p1) = (sample.db, sample.table, sample.partition("p1"));
         let transaction = sample.begin("l");
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn names_change_when_they_are_free() {
+    fn renames_require_an_unused_name() {
         let mut sample = Sample::new();
         let (db, table, p1) = (sample.db, sample.table, sample.partition("p1"));
         let other = sample.new_table("other");

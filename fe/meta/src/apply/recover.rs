@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_comes_back_unless_something_is_in_its_place() {
+    fn a_partition_is_recovered_unless_it_conflicts() {
         let mut sample = Sample::new();
         let (db, table, p1) = (sample.db, sample.table, sample.partition("p1"));
         let drop = |partition| define(Definition::DropPartition { db, table, partition, recycle_ms: Some(1) });
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_dropped_for_good_leaves_nothing_that_nobody_could_bring_back() {
+    fn a_permanent_drop_leaves_no_unrecoverable_bin_entries() {
         let mut sample = Sample::new();
         let (db, table, p1) = (sample.db, sample.table, sample.partition("p1"));
         sample.ok(&define(Definition::DropPartition { db, table, partition: p1, recycle_ms: Some(1) }));
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_comes_back_with_all_that_was_in_it() {
+    fn a_database_is_recovered_with_all_its_contents() {
         let mut sample = Sample::new();
         let db = sample.db;
         sample.begin("l");
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn namesakes_push_nothing_out_and_of_very_many_the_oldest_and_the_youngest_stay() {
+    fn same_named_entries_are_kept_and_the_oldest_and_newest_survive_the_limit() {
         let mut sample = Sample::new();
         let db = sample.db;
         let view = |id| View {

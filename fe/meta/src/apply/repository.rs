@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_are_merged_and_limits_kept_apart() {
+    fn properties_are_merged_and_limits_are_stored_separately() {
         let mut sample = Sample::new();
         sample.ok(&change(&sample, &[("a", "1"), ("b", "2")], None));
         assert_eq!(sample.state.repositories[&sample.repository].limits, None);

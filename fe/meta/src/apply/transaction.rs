@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_load_needs_the_newest_rules_and_is_kept_with_its_transaction() {
+    fn a_broker_load_needs_its_feature_version_and_is_kept_with_its_transaction() {
         let mut sample = Sample::new();
         let (transaction, job) = (sample.begin("l"), Box::new(BrokerLoadJob { files: 3, ..Default::default() }));
         let describe = Command::DescribeBrokerLoad { transaction, job: job.clone() };
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_load_needs_its_table_and_a_bound() {
+    fn a_load_needs_an_existing_table_and_open_loads_are_limited() {
         let mut sample = Sample::new();
         let mut nowhere = sample.begin_command("l");
         if let Command::BeginTransaction { table, .. } = &mut nowhere {
@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn a_precommitted_load_waits_for_its_second_half() {
+    fn a_precommitted_load_waits_for_its_commit() {
         let mut sample = Sample::new();
         let (p1, load) = (sample.partition("p1"), sample.begin("l"));
         let mut first = precommit(load, vec![p1]);
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_of_earlier_builds_are_read_and_those_that_say_no_more_are_written_alike() {
+    fn entries_without_missed_backends_keep_the_old_encoding() {
         let (load, p1) = (TransactionId(7), PartitionId(3));
         for (name, command) in
             [("CommitTransaction", commit(load, vec![p1])), ("PrecommitTransaction", precommit(load, vec![p1]))]
@@ -506,7 +506,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_decided_stays() {
+    fn a_commit_or_abort_is_final() {
         let mut sample = Sample::new();
         let p1 = sample.partition("p1");
         let (gone, done) = (sample.begin("gone"), sample.begin("done"));

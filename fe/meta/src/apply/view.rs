@@ -83,7 +83,7 @@ mod tests {
     use crate::error::ErrorKind;
 
     #[test]
-    fn a_view_has_a_name_of_its_own() {
+    fn a_view_name_is_unique_in_its_database() {
         let mut sample = Sample::new();
         let db = sample.db;
         let make = |name: &str, query: &str, replace| {
@@ -110,7 +110,7 @@ mod tests {
         sample.refuses(&drop, ErrorKind::NotFound, "Unknown table");
     }
     #[test]
-    fn views_say_the_new_name_of_a_database_wherever_they_are() {
+    fn renaming_a_database_rewrites_live_and_dropped_views() {
         let mut sample = Sample::new();
         let db = sample.db;
         let view = |name: &str| View {

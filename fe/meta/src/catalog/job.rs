@@ -575,7 +575,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_have_the_names_operators_know_in_order() {
+    fn states_have_the_documented_names_and_order() {
         let backup = [
             BackupState::Pending,
             BackupState::Snapshoting,

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_shares_until_one_of_the_two_changes() {
+    fn clones_share_values_until_modified() {
         let mut map = map();
         let copy = map.clone();
         assert!(Arc::ptr_eq(&map.0, &copy.0));

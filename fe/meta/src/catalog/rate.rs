@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_keeps_what_it_does_not_name_and_shares_never_become_unlimited() {
+    fn a_change_keeps_unset_limits_and_shares_never_become_unlimited() {
         let before = RateLimits { upload: 10, download: 20 };
         let change = RateChange { upload: Some(0), download: None };
         assert!(!change.is_empty() && RateChange::default().is_empty());

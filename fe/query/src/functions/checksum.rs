@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_change_rows_show_only_with_several_arguments() {
+    fn values_swapped_between_rows_are_detected_only_with_several_arguments() {
         let (a, b) = (column(&[Some(1), Some(2)]), column(&[Some(3), Some(4)]));
         let swapped = column(&[Some(4), Some(3)]);
         assert_eq!(checksum(std::slice::from_ref(&b)), checksum(std::slice::from_ref(&swapped)));

@@ -245,7 +245,7 @@ mod tests {
 
     /// Expected values come from a MariaDB server, except for years after 2038 and the zone +14:00, which follow MySQL.
     #[test]
-    fn clocks_of_other_zones() {
+    fn times_are_converted_between_zones() {
         for (time, from, to, expected) in [
             ("2004-01-01 12:00:00", "GMT", "MET", "2004-01-01 13:00:00"),
             ("2004-01-01 12:00:00", "+00:00", "+10:00", "2004-01-01 22:00:00"),
@@ -271,7 +271,7 @@ mod tests {
 
     /// Expected values come from a MariaDB server, except for dates.
     #[test]
-    fn stretches_between_times() {
+    fn differences_between_times() {
         const SECOND: i64 = SECOND_US;
         for (one, other, expected) in [
             ("10:00:00", "09:00:00", Some(3_600 * SECOND)),

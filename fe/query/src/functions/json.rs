@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_lead_into_a_text() {
+    fn paths_select_parts_of_a_document() {
         let text = r#"{"name": "a \"b\"", "n": {"x y": [1, 2.5, {"k": null}]}, "long": true, "e": "é"}"#;
         for (path, expected) in [
             ("$.name", Some(r#""a \"b\"""#)),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_are_taken_off() {
+    fn strings_are_unquoted() {
         for (text, expected) in [(r#""a\nb""#, "a\nb"), ("a", "a"), ("\"a", "\"a"), ("1", "1"), ("[\"a\"]", "[\"a\"]")]
         {
             assert_eq!(unquoted(text), expected);

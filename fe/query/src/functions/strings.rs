@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_counted_from_either_end() {
+    fn substrings_count_from_either_end() {
         for (start, length, expected) in
             [(1, 2, "gr"), (3, 9, "üße"), (-2, 9, "ße"), (0, 9, ""), (-6, 9, ""), (2, 0, ""), (2, -1, ""), (9, 1, "")]
         {

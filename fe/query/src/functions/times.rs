@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn units_begin() {
+    fn times_are_truncated_to_units() {
         for (unit, time, expected) in [
             ("month", "9999-12-31 23:59:59", "9999-12-01 00:00:00"),
             ("YEAR", "0001-05-06 00:00:01", "0001-01-01 00:00:00"),
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_units_lie_between() {
+    fn whole_units_between_times_are_counted() {
         for (unit, from, to, expected) in [
             ("month", "2024-01-31", "2024-02-29", 0),
             ("month", "2024-01-15 12:00:00", "2024-03-15 12:00:00", 2),

@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_behind_a_table_is_not_overlooked() {
+    fn a_partition_clause_is_not_ignored() {
         for (sql, expected) in [
             ("SELECT * FROM t PARTITION (p)", Some("SELECT * FROM `t PARTITION (p)` AS t")),
             ("SELECT t.a FROM d.`t` PARTITION (p) u", Some("SELECT t.a FROM d.`t PARTITION (p)` u")),

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_written_as_the_engine_knows_them() {
+    fn groups_are_rewritten_for_datafusion() {
         for (groups, expected) in [
             ("a", "a"),
             ("1, a", "1, a"),

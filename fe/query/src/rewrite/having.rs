@@ -130,7 +130,7 @@ mod tests {
     use datafusion::sql::sqlparser::parser::Parser;
 
     #[test]
-    fn only_what_has_no_groups_is_changed() {
+    fn only_ungrouped_selects_are_rewritten() {
         for (sql, expected) in [
             ("SELECT a, b + 1 AS x FROM t HAVING X > 1", "SELECT a, b + 1 AS x FROM t WHERE (b + 1) > 1"),
             (

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_macro_is_an_expression_and_stands_in_order() {
+    fn macros_parse_and_are_sorted() {
         assert!(MACROS.is_sorted_by_key(|(name, count, _)| (*name, *count)));
         for &(name, count, text) in MACROS {
             let arguments: Vec<Expr> = (1..=count).map(|n| parsed(&format!("a{n}")).unwrap()).collect();

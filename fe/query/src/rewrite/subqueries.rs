@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_engine_gets_wrong_is_changed() {
+    fn only_forms_that_datafusion_gets_wrong_are_rewritten() {
         for same in [
             "a NOT IN (SELECT b FROM u)",
             "a = 1 AND a NOT IN (SELECT b FROM u)",

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_lie_where_they_are_looked_for() {
+    fn pruning_matches_row_placement() {
         let table = table();
         let tablets: Vec<u64> = (0..7).collect();
         let layout = Layout {

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stream_that_breaks_goes_on_elsewhere_where_it_stopped() {
+    async fn a_broken_stream_resumes_on_another_replica() {
         let memory = Memory::new(&[(1, vec![vec![1, 2], vec![3, 4], vec![5]]), (2, vec![vec![6]])]);
         memory.break_after("b1", 1, 1, Error::unavailable("gone"));
         memory.break_after("b2", 1, 0, Error::not_found("no such tablet"));

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_compared_with_what_is_asked() {
+    fn keys_are_matched_against_conditions() {
         for (condition, expected) in [
             (col("city").eq(lit("oslo")), vec![0]),
             (lit("turku").eq(col("CITY")), vec![1]),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_says_nothing() {
+    fn unrecognized_conditions_do_not_prune() {
         for condition in [
             col("other").eq(lit("oslo")),
             col("city").eq(col("other")),

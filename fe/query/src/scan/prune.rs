@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_reads_everything() {
+    fn unrecognized_conditions_read_everything() {
         for condition in [
             col("id").not_eq(lit(1)),
             col("id").in_list(vec![lit(1)], true),

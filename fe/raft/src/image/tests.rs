@@ -133,7 +133,7 @@ fn an_image_reads_back() {
 }
 
 #[test]
-fn the_recycle_bin_and_views_are_part_of_it() {
+fn an_image_includes_the_recycle_bin_and_views() {
     use coffer_fe_meta::definition::{Definition, NewView};
     let mut state = sample();
     let (db, table) = {
@@ -399,7 +399,7 @@ fn images_of_rules_10_are_read() {
 }
 
 #[test]
-fn builds_that_know_no_rules_refuse_a_state_that_follows_them() {
+fn releases_without_feature_versions_refuse_a_versioned_state() {
     let ruled = State { rules: feature_version::KNOWN, ..sample() };
     let mut bytes = Vec::new();
     write(&mut bytes, &meta(), &ruled).unwrap();
@@ -408,7 +408,7 @@ fn builds_that_know_no_rules_refuse_a_state_that_follows_them() {
 }
 
 #[test]
-fn no_flipped_byte_and_no_missing_byte_passes() {
+fn every_flipped_or_missing_byte_is_detected() {
     let bytes = image();
     for at in 0..bytes.len() {
         let mut broken = bytes.clone();
@@ -425,7 +425,7 @@ fn no_flipped_byte_and_no_missing_byte_passes() {
 }
 
 #[test]
-fn a_section_that_was_taken_out_or_put_elsewhere_is_noticed() {
+fn a_removed_or_reordered_section_is_detected() {
     let bytes = image();
     let mut starts = Vec::new();
     let mut at = MAGIC.len() + 4;

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn records_make_the_book() {
+    fn replaying_records_rebuilds_the_log() {
         let mut book = Book::default();
         for index in 0..6_u64 {
             let payload = [&index.to_le_bytes()[..], b"{}"].concat();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_what_is_not_durable_stays() {
+    fn the_cache_is_bounded_and_keeps_unsynced_entries() {
         let mut book = Book::default();
         let (half, all) = (limits::LOG_CACHE_BYTES / 2 + 1, [entry(1), entry(2), entry(3)]);
         all.iter().for_each(|entry| book.append(Arc::clone(entry), half));

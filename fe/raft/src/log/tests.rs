@@ -67,7 +67,7 @@ async fn a_restart_reads_everything_back() {
 }
 
 #[tokio::test]
-async fn whatever_a_crash_cuts_off_what_was_acknowledged_before_is_there() {
+async fn acknowledged_entries_survive_a_torn_write() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await.unwrap();
     append(&mut log, vec![entry(0, "a")]).await;
@@ -105,7 +105,7 @@ async fn whatever_a_crash_cuts_off_what_was_acknowledged_before_is_there() {
 }
 
 #[tokio::test]
-async fn damage_that_appears_while_it_runs_is_found_when_it_is_read() {
+async fn corruption_after_opening_is_detected_on_read() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await.unwrap();
     append(&mut log, vec![entry(0, "a"), entry(1, "b")]).await;
@@ -121,7 +121,7 @@ async fn damage_that_appears_while_it_runs_is_found_when_it_is_read() {
 }
 
 #[tokio::test]
-async fn files_are_begun_when_long_and_removed_when_purged() {
+async fn segments_rotate_by_size_and_are_deleted_when_purged() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await.unwrap();
     log.save_vote(&Vote::new(9, 1)).await.unwrap();
@@ -186,7 +186,7 @@ async fn a_file_whose_last_batch_was_never_acknowledged_is_followed_by_another()
 }
 
 #[tokio::test]
-async fn a_missing_file_is_named() {
+async fn a_missing_segment_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = open(dir.path()).await.unwrap();
     let large = "x".repeat(limits::LOG_SEGMENT_BYTES as usize);

@@ -25,7 +25,7 @@ fn run(seeds: impl Iterator<Item = u64>) -> [u64; 3] {
 }
 
 #[test]
-fn every_run_keeps_every_promise() {
+fn every_run_keeps_the_invariants() {
     let seeds = coffer_stdx::testing::seeds(SEEDS);
     let sums: Vec<[u64; 3]> = std::thread::scope(|scope| {
         let part = |nth| seeds.clone().filter(move |seed| seed % THREADS == nth);
@@ -43,6 +43,6 @@ fn every_run_keeps_every_promise() {
 }
 
 #[test]
-fn a_seed_is_always_the_same_run() {
+fn runs_are_deterministic() {
     assert_eq!(World::new(7).run(), World::new(7).run());
 }

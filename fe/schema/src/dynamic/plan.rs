@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_is_not_made_again_and_what_is_in_the_way_is_named() {
+    fn existing_partitions_are_skipped_and_conflicts_are_reported() {
         let spec = spec(&[("create_history_partition", "true"), ("start", "-1")]);
         let there = [
             partition(1, "other", "2024-02-29", "2024-03-01"),
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_no_period_keeps_is_dropped() {
+    fn only_partitions_outside_all_kept_periods_are_dropped() {
         let there = [
             partition(1, "a", "2024-02-26", "2024-02-27"),
             partition(2, "b", "2024-02-27", "2024-02-28"),
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_are_refused() {
+    fn too_many_partitions_are_refused() {
         let many = spec(&[("create_history_partition", "true"), ("start", "-99999")]);
         let made = |spec: &Spec| plan(spec, ColumnType::Date, std::iter::empty(), at("2024-02-29"));
         let plan = made(&many);

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_dropped_is_reserved_and_then_stays() {
+    fn reserving_keeps_partitions_that_would_be_dropped() {
         let (date, time, int) = (ColumnType::Date, ColumnType::DateTime { scale: 0 }, ColumnType::Int);
         for (unit, kind, ranges, expected) in [
             ("DAY", date, vec![("2024-01-01", "2024-01-02"), ("2024-01-02", "2024-01-03")], "[2024-01-01,2024-01-02]"),

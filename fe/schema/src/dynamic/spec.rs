@@ -212,7 +212,7 @@ mod tests {
     const LEAST: [(&str, &str); 3] = [("time_unit", "day"), ("end", "3"), ("prefix", "p")];
 
     #[test]
-    fn the_least_that_is_needed_and_the_defaults() {
+    fn required_properties_and_defaults() {
         assert_eq!(read(&BTreeMap::from([("replication_num".to_owned(), "1".to_owned())])), Ok(None));
         let spec = read(&properties(&LEAST)).unwrap().unwrap();
         assert!(spec.enable && spec.start.is_none() && spec.first == 0 && spec.reserved.is_empty());
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn history_begins_with_the_later_of_two() {
+    fn history_starts_at_the_later_of_start_and_history_partition_num() {
         let first = |pairs: &[(&str, &str)]| {
             let all: Vec<_> =
                 LEAST.iter().chain(pairs).chain(&[("create_history_partition", "true")]).copied().collect();

@@ -161,7 +161,7 @@ fn privileges_and_roles_are_granted_and_revoked() {
 }
 
 #[test]
-fn what_is_held_is_shown() {
+fn show_grants_and_roles_parse() {
     for (sql, expected) in [
         ("show grants", Statement::Account(AccountStatement::ShowGrants(GrantsOf::Own))),
         ("show grants for current_user()", Statement::Account(AccountStatement::ShowGrants(GrantsOf::Own))),

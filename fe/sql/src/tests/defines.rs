@@ -200,7 +200,7 @@ fn views() {
 }
 
 #[test]
-fn what_comes_back_and_what_is_erased() {
+fn recover_and_drop_from_the_recycle_bin() {
     let plain =
         Recover { kind: BinKind::Table, name: "t".to_owned(), database: None, id: None, as_name: None, table: None };
     let recover = |recover| Statement::RecycleBin(RecycleBinStatement::Recover(recover));

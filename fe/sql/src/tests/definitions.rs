@@ -432,7 +432,7 @@ fn repositories() {
 }
 
 #[test]
-fn indexes_stand_among_the_columns() {
+fn indexes_are_parsed_in_the_column_list() {
     let read = create(
         "CREATE TABLE t (k INT, INDEX i (k, v) USING inverted PROPERTIES(\"parser\" = \"english\") COMMENT 'c',
          v INT, INDEX IF NOT EXISTS j (v), INDEX g (v) USING GIN (\"a\" = \"b\")) DISTRIBUTED BY HASH(k)",

@@ -133,7 +133,7 @@ fn deletes() {
 }
 
 #[test]
-fn a_long_insert_is_read_by_its_head() {
+fn only_the_head_of_a_long_insert_is_parsed() {
     let rows = vec!["(1, 'x;\\'y')"; 200_000].join(", ");
     let sql = format!("insert into d.t (a, b) values {rows};");
     let Statement::Insert(insert) = good(&sql) else { panic!("no insert") };

@@ -269,7 +269,7 @@ fn the_server() {
 }
 
 #[test]
-fn what_every_name_is_compared_with_is_short() {
+fn pattern_length_is_limited() {
     let pattern = |bytes: usize| "x".repeat(bytes);
     let most = coffer_fe_meta::limits::MAX_PATTERN_BYTES;
     for show in [

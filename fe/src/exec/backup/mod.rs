@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cancel_means_the_job_of_its_kind_under_exactly_its_label() {
+    fn cancel_matches_the_job_kind_and_the_exact_label() {
         let mut state = crate::exec::sample::state();
         let job = crate::exec::sample::backup(&mut state, "s1");
         let find = |kind, label: Option<(RowOperator, &str)>| {

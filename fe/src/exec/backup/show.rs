@@ -291,7 +291,7 @@ mod tests {
     use coffer_fe_sql::ast::{RowCondition, RowOperator};
 
     #[test]
-    fn labels_that_differ_in_case_or_in_zeros_are_two() {
+    fn labels_that_differ_in_case_or_leading_zeros_are_distinct() {
         let asks = |operator, value: &str, label: &str| {
             let condition = RowCondition { column: "SnapshotName".to_owned(), operator, value: value.to_owned() };
             is_wanted(&RowFilter { conditions: vec![condition], ..RowFilter::default() }, label)
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_say_how_long_the_rest_takes() {
+    fn the_remaining_time_follows_from_the_rate() {
         let progress = JobProgress { bytes_per_second: Some(1_024.0), ..JobProgress::default() };
         let transfer = Transfer::new(2_148, 4_196, &progress);
         assert_eq!(transfer.rate().as_deref(), Some("1.000 KB/s"));

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_is_one_row_and_left_overs_show_only_without_a_complete_snapshot() {
+    fn a_label_is_one_row_and_leftovers_show_only_without_a_complete_snapshot() {
         let set = list(vec![
             entry("a", 1, SnapshotStatus::Incomplete),
             entry("a", 2, SnapshotStatus::Complete),

@@ -58,7 +58,7 @@ mod tests {
     use coffer_fe_meta::apply::apply;
 
     #[test]
-    fn what_the_others_cannot_take_is_named() {
+    fn the_error_names_the_table_that_cannot_be_moved() {
         let mut state = sample::state();
         let [first, second] = [BackendId(10_001), BackendId(10_002)];
         let text = |state: &State, named: &[BackendId], alive: fn(BackendId) -> bool| {
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_recycle_bin_counts() {
+    fn replicas_in_the_recycle_bin_count() {
         let mut state = sample::state();
         let db = state.find_database("db").unwrap().id;
         let recycle = coffer_fe_meta::definition::Definition::RecycleDatabase { db, now_ms: 1 };

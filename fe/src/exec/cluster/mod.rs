@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_get_one_spelling() {
+    fn addresses_are_normalized() {
         assert_eq!(checked(&[" h:08000 ".to_owned()]).unwrap(), ["h:8000"]);
     }
 }

@@ -328,7 +328,7 @@ mod tests {
                           HASH (k) BUCKETS 1 PROPERTIES ('bloom_filter_columns' = 'k,v')";
 
     #[test]
-    fn columns_come_go_and_change() {
+    fn columns_are_added_dropped_and_modified() {
         let table = table(EVENTS);
         for (sql, columns) in [
             ("ADD COLUMN a INT DEFAULT '7'", "d date, k int, v varchar(10), n int, a int"),
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_other_rows_is_refused_by_name() {
+    fn changes_that_need_a_row_rewrite_are_refused() {
         let events = table(EVENTS);
         for (sql, text) in [
             ("ADD COLUMN V INT", "already exists in base table: V"),
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn types_widen_to_what_has_all_their_values() {
+    fn types_widen_only_without_loss() {
         use ColumnType::{BigInt, Char, Date, DateTime, Decimal, Double, Float, Int, LargeInt, TinyInt, Varchar};
         let decimal = |precision, scale| Decimal { precision, scale };
         for (from, to, wide) in [
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_definition_may_repeat_that_a_column_is_a_key_and_where_it_is() {
+    fn a_definition_may_restate_a_columns_key_flag_and_position() {
         let unique = table(
             "CREATE TABLE t (k INT KEY, s VARCHAR(5), v INT) UNIQUE KEY (k, s) DISTRIBUTED BY HASH (k) BUCKETS 1",
         );

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_without_a_clause_are_the_first_columns_that_can() {
+    fn default_keys_are_the_leading_sortable_columns() {
         use ColumnType::*;
         let varchar = Varchar { length: 10 };
         for (columns, expected) in [
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_columns_are_named() {
+    fn errors_name_the_invalid_column() {
         use ColumnType::*;
         for (columns, number, text) in [
             (vec![], 1113, "at least 1 column"),

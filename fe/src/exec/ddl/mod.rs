@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_effect_is_kept_and_told() {
+    fn settings_without_effect_are_kept_with_a_warning() {
         let set = |key: &'static str, value: &'static str| {
             plan(move |t| drop(t.properties.insert(key.to_owned(), value.to_owned())))
         };
@@ -555,7 +555,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_default_to_what_there_is() {
+    fn default_replicas_are_capped_at_the_live_backends() {
         let default = plan(|_| {}).unwrap();
         assert_eq!(default.replicas(3, 5), Ok(3));
         assert_eq!(default.replicas(3, 2), Ok(2));

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_go_together_is_refused_by_name() {
+    fn incompatible_models_and_columns_are_refused() {
         let hash = "DISTRIBUTED BY HASH(k) BUCKETS 1";
         for (columns, rest, text) in [
             ("k INT, v INT", "AGGREGATE KEY(k)", "column 'v' of an AGGREGATE KEY table"),

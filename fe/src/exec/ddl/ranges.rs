@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_partitions_are_named() {
+    fn errors_name_the_invalid_partition() {
         let kinds = [ColumnType::TinyInt];
         for (partitions, text) in [
             (vec![less_than("a", &["1"]), less_than("A", &["2"])], "Duplicated partition name: A"),
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_joins_others_starts_where_the_one_below_ends() {
+    fn an_added_partition_starts_where_the_one_below_ends() {
         let kinds = [ColumnType::Int];
         let bound = |n: i128| vec![Bound::Value(Scalar::Int(n))];
         let existing = vec![
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_have_keys_that_no_other_has() {
+    fn list_partitions_cannot_share_keys() {
         let kinds = [ColumnType::Varchar { length: 3 }, ColumnType::Int];
         let value = |text: &str| match text {
             "NULL" => BoundText::Null,

@@ -15,7 +15,7 @@ fn names(set: &RowSet) -> Vec<&str> {
 }
 
 #[test]
-fn answers_have_the_shapes_that_clients_know() {
+fn results_have_the_columns_that_clients_expect() {
     let one = help("backup");
     assert_eq!((one.columns.len(), one.rows.len(), one.columns[1].as_str()), (3, 1, "description"));
     assert!(one.rows[0][1].as_deref().unwrap().contains("BACKUP SNAPSHOT"));

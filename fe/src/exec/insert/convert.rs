@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_do_not_fit_are_named_with_their_row() {
+    fn values_that_do_not_fit_are_reported_with_their_row() {
         let cases: Vec<(Result<String>, &str)> = vec![
             (
                 one(Int64Array::from(vec![1, 300]), ColumnType::TinyInt),
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_fill_what_is_left_out() {
+    fn defaults_fill_omitted_columns() {
         let fill = |kind, default: Option<&str>| {
             let column = Column { default: default.map(str::to_owned), ..column(kind) };
             Filler::new(&column)?.fill(2)

@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn beside_an_expression_every_value_stays_what_it_is() {
+    fn literals_keep_their_values_next_to_expressions() {
         let kinds = [ColumnType::Int, ColumnType::String, ColumnType::BigInt].map(Some);
         let text =
             as_texts(r"VALUES (5, '0\\07', 9007199254740993), (5 + 1, 7, 1e0), (NULL, now(), -2)", &kinds).unwrap();

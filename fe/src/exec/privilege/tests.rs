@@ -109,7 +109,7 @@ const OF_ADMINS: [&str; 35] = [
 ];
 
 #[test]
-fn statements_of_everybody_need_a_login_only() {
+fn unprivileged_statements_need_only_a_login() {
     let state = with(&[]);
     for statement in OF_EVERYBODY {
         assert_eq!(eve(&state, statement), 0, "{statement}");
@@ -119,7 +119,7 @@ fn statements_of_everybody_need_a_login_only() {
 }
 
 #[test]
-fn backups_and_their_kin_need_admin() {
+fn backup_related_statements_need_admin() {
     let everything_else = with(&[
         (Privilege::Load, Scope::Global),
         (Privilege::Select, Scope::Global),
@@ -153,7 +153,7 @@ fn a_broker_load_needs_load_and_without_keys_admin() {
 }
 
 #[test]
-fn machines_need_node() {
+fn node_management_needs_node_privilege() {
     for statement in [
         "ALTER SYSTEM ADD BACKEND 'h:1'",
         "ALTER SYSTEM DECOMMISSION BACKEND 'h:1'",
@@ -187,7 +187,7 @@ fn databases_need_create_and_drop_on_them() {
 }
 
 #[test]
-fn tables_need_the_privilege_of_the_deed() {
+fn table_statements_need_the_matching_privilege() {
     for (statement, privilege) in [
         ("CREATE TABLE db.t (a INT) DISTRIBUTED BY HASH(a) BUCKETS 1", Privilege::Create),
         ("DROP TABLE db.t", Privilege::Drop),
@@ -211,7 +211,7 @@ fn tables_need_the_privilege_of_the_deed() {
 }
 
 #[test]
-fn what_is_looked_at_must_be_seen() {
+fn inspecting_an_object_requires_visibility() {
     for statement in [
         "DESC db.t",
         "SHOW COLUMNS FROM db.t",
@@ -238,7 +238,7 @@ fn what_is_looked_at_must_be_seen() {
 }
 
 #[test]
-fn users_and_roles_are_made_with_grant_and_changed_with_admin() {
+fn creating_accounts_needs_grant_and_changing_needs_admin() {
     for statement in ["CREATE USER carol", "CREATE ROLE r", "SHOW ROLES", "SHOW ALL GRANTS", "SHOW GRANTS FOR bob"] {
         assert_eq!(eve(&with(&[]), statement), 1227, "{statement}");
         assert_eq!(eve(&on_database(Privilege::Grant), statement), 1227, "{statement}");
@@ -278,7 +278,7 @@ fn users_and_roles_are_made_with_grant_and_changed_with_admin() {
 }
 
 #[test]
-fn nobody_passes_on_what_they_do_not_hold() {
+fn users_cannot_grant_privileges_they_lack() {
     let granting = |privilege, scope: Scope| with(&[(Privilege::Grant, scope.clone()), (privilege, scope)]);
     let database = || Scope::Database("db".to_owned());
     for verb in ["GRANT {} TO bob", "REVOKE {} FROM bob"] {
@@ -326,14 +326,14 @@ fn rights_are_those_of_the_account_that_logged_in() {
 }
 
 #[test]
-fn who_replaces_a_view_drops_one() {
+fn replacing_a_view_needs_drop() {
     let statement = "CREATE OR REPLACE VIEW db.v AS SELECT 1";
     assert_eq!(eve(&on_database(Privilege::Create), statement), 1142);
     assert_eq!(eve(&with(&[(Privilege::Create, Scope::Global), (Privilege::Drop, Scope::Global)]), statement), 0);
 }
 
 #[test]
-fn definitions_need_the_privilege_of_the_deed() {
+fn ddl_needs_the_matching_privilege() {
     let nothing = with(&[]);
     for (privilege, statement, number) in [
         (Privilege::Alter, "ALTER TABLE db.t DROP PARTITION p1", 1142),
@@ -372,7 +372,7 @@ fn definitions_need_the_privilege_of_the_deed() {
 }
 
 #[test]
-fn who_gives_rows_another_name_needs_rights_on_both() {
+fn rename_and_swap_need_privileges_on_both_names() {
     let on = |privilege, name: &str| match name.split_once('.') {
         Some((database, table)) => (privilege, Scope::Table(database.to_owned(), table.to_owned())),
         None => (privilege, Scope::Database(name.to_owned())),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn each_frontend_shows_role_leader_progress_and_why_it_is_away() {
+    fn each_frontend_shows_role_leader_progress_and_error() {
         let seen = [
             Seen { frontend: frontend(1, false, Some("")), status: Ok(status(1, 90, true)), votes: true, own: false },
             Seen {

@@ -68,7 +68,7 @@ mod tests {
     use crate::exec::sample;
 
     #[test]
-    fn the_jobs_of_all_databases_are_seen_at_once() {
+    fn jobs_of_all_databases_are_listed() {
         let mut state = sample::state();
         sample::backup(&mut state, "sunday");
         let shown = |state: &State| -> Vec<Vec<String>> {

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_failed_is_told() {
+    fn a_failed_disk_is_reported() {
         let (path, fault) = ("/d2".to_owned(), "data directory /d2: read-only".to_owned());
         let disk = Disk { path, fault, total_bytes: 0, ..Disk::default() };
         let status = BackendStatus { disks: vec![disk], ..BackendStatus::default() };
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_that_leaves_says_what_it_waits_for() {
+    fn a_decommissioned_backend_shows_what_is_left_to_move() {
         let mut state = sample::state();
         let plain = BackendId(10_001);
         state.backends.get_mut(&plain).unwrap().decommissioned = true;

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_prints_as_a_statement_that_makes_it_again() {
+    fn a_table_prints_as_its_create_statement() {
         let state = sample::state();
         let set = create_table(&state, &name("t"), Some("db")).unwrap();
         let text = set.rows[0][1].clone().unwrap();
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_show_create_table_prints_makes_the_same_table() {
+    fn show_create_table_round_trips() {
         let state = sample::state();
         let tables = state.databases.values().flat_map(|database| database.tables.values());
         for table in tables {

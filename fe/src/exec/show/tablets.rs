@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tablet_names_its_place_or_says_that_it_has_none() {
+    fn show_tablet_gives_its_location_or_placeholders() {
         let state = sample::state();
         let (_, table) = state.table(&name("t"), None).unwrap();
         let (_, second) = table.tablets().nth(1).unwrap();

@@ -116,7 +116,7 @@ mod tests {
     use coffer_proto::ids::TransactionId;
 
     #[test]
-    fn loads_are_shown_with_where_they_stand_and_found_by_label_or_state() {
+    fn loads_show_their_state_and_filter_by_label_or_state() {
         let mut state = sample::state();
         let database = state.find_database("db").unwrap();
         let table = database.tables.values().next().unwrap();

@@ -74,7 +74,7 @@ fn non_ascii_names_are_stored_as_they_are_and_fit_in_a_path() {
 }
 
 #[test]
-fn strange_file_names_are_none_of_ours() {
+fn foreign_file_names_do_not_parse() {
     let sum = Checksum::of(b"");
     for name in [
         String::new(),
@@ -110,7 +110,7 @@ fn packs_of_a_job_share_its_folder_and_differ() {
 
 proptest! {
     #[test]
-    fn whatever_parses_is_what_we_would_write(name in "(__(manifest|meta|info)_)?[0-9-]{17,21}(\\.[0-9]{1,11})?\\.[0-9a-f]{63,65}") {
+    fn every_name_that_parses_is_canonical(name in "(__(manifest|meta|info)_)?[0-9-]{17,21}(\\.[0-9]{1,11})?\\.[0-9a-f]{63,65}") {
         if let Some(object) = SnapshotObject::parse(&name) {
             prop_assert_eq!(object.name(), name);
         }

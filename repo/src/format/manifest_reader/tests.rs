@@ -69,7 +69,7 @@ async fn parts_read_back_in_chunks_of_any_size() {
 }
 
 #[tokio::test]
-async fn every_flipped_bit_and_every_cut_is_seen() {
+async fn every_bit_flip_and_truncation_is_detected() {
     let (name, bytes) = write(&[tablet(1, 1)]);
     for at in 0..bytes.len() {
         for bit in 0..8 {
@@ -102,7 +102,7 @@ async fn foreign_and_newer_parts_are_refused() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn any_tablets_read_back(shapes in proptest::collection::vec((any::<u64>(), 0_u64..5), 0..6), chunk in 1_usize..200) {
+    fn arbitrary_tablets_round_trip(shapes in proptest::collection::vec((any::<u64>(), 0_u64..5), 0..6), chunk in 1_usize..200) {
         let tablets: Vec<TabletRecord> = shapes.iter().map(|(id, files)| tablet(*id, *files)).collect();
         let (name, bytes) = write(&tablets);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();

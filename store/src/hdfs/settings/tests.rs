@@ -53,7 +53,7 @@ fn a_nameservice_comes_from_properties_or_from_the_configuration_folder() {
 }
 
 #[test]
-fn what_the_repository_says_goes_before_the_configuration_folder() {
+fn repository_properties_override_the_configuration_folder() {
     let site = [("dfs.replication", "3"), ("dfs.blocksize", "64m"), ("dfs.client.use.datanode.hostname", "true")];
     let settings = parse("hdfs://h/x", &[("dfs.replication", "1")], &site).unwrap();
     assert_eq!((settings.replication, settings.block_bytes), (Some(1), Some(64 << 20)));
@@ -68,7 +68,7 @@ fn what_the_repository_says_goes_before_the_configuration_folder() {
 }
 
 #[test]
-fn kerberos_needs_what_a_login_needs() {
+fn kerberos_requires_complete_login_settings() {
     let secure = ("hadoop.security.authentication", "kerberos");
     let login = [secure, ("kerberos_principal", "u@R"), ("kerberos_keytab", "/k"), ("username", "other")];
     let settings = parse("hdfs://h/x", &login, &[]).unwrap();
@@ -93,7 +93,7 @@ fn kerberos_needs_what_a_login_needs() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn errors_name_the_invalid_setting() {
     type Case<'a> = (&'a str, &'a [(&'a str, &'a str)], &'a str);
     let cases: [Case; 20] = [
         ("hdfs://h/x", &[("s3.endpoint", "x")], "property 's3.endpoint' is unknown"),

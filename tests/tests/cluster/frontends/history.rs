@@ -131,16 +131,16 @@ async fn with(fault: Fault, frontends: usize) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_history_while_the_leader_is_killed() -> Outcome {
+async fn history_is_linearizable_while_the_leader_is_killed() -> Outcome {
     with(Fault::Kill, 5).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_history_while_the_leader_is_frozen() -> Outcome {
+async fn history_is_linearizable_while_the_leader_is_frozen() -> Outcome {
     with(Fault::Pause, 3).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_history_while_the_leader_is_cut_off() -> Outcome {
+async fn history_is_linearizable_while_the_leader_is_partitioned() -> Outcome {
     with(Fault::Cut, 5).await
 }

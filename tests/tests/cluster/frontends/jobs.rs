@@ -138,13 +138,13 @@ const BUSY_BACKUP: [&str; 4] = ["SNAPSHOTING.begun", "UPLOADING.begun", "SAVE_ME
 const BUSY_RESTORE: [&str; 3] = ["SNAPSHOTING.begun", "DOWNLOADING.begun", "COMMIT.begun"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobs_go_on_when_the_leader_is_killed() -> Outcome {
+async fn jobs_continue_when_the_leader_is_killed() -> Outcome {
     run(Fault::Kill, &BACKUP, &RESTORE).await?;
     if soak() { run(Fault::Kill, &BUSY_BACKUP, &BUSY_RESTORE).await } else { Ok(()) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobs_go_on_when_the_leader_is_frozen() -> Outcome {
+async fn jobs_continue_when_the_leader_is_frozen() -> Outcome {
     if soak() {
         run(Fault::Pause, &BACKUP, &RESTORE).await?;
     }
@@ -152,7 +152,7 @@ async fn jobs_go_on_when_the_leader_is_frozen() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn jobs_go_on_when_the_leader_is_cut_off() -> Outcome {
+async fn jobs_continue_when_the_leader_is_partitioned() -> Outcome {
     if soak() {
         run(Fault::Cut, &BACKUP, &RESTORE).await?;
     }
@@ -221,7 +221,7 @@ async fn a_restore_waits_for_earlier_loads_into_what_it_replaces_also_under_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_wakes_late_writes_nothing() -> Outcome {
+async fn a_deposed_leader_writes_nothing_when_it_resumes() -> Outcome {
     let stage = Stage::new().await?;
     let held = stage.hold.join("UPLOAD_INFO");
     std::fs::write(&held, "")?;

@@ -15,7 +15,7 @@ fn repository(name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frontend_without_the_key_names_the_file_and_takes_it_without_a_restart() -> Outcome {
+async fn a_frontend_reports_a_missing_key_and_loads_it_without_a_restart() -> Outcome {
     let cluster = Cluster::builder().frontends(3).backends(0);
     let cluster = cluster.config("broker", "allow_null = true").config("fe", "metadata_key_file = ''").start().await?;
     let first = cluster.node("fe-1");

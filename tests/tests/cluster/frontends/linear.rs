@@ -75,7 +75,7 @@ fn op(act: Act, start: u64, end: u64) -> Op {
 }
 
 #[test]
-fn histories_are_told_apart() {
+fn linearizable_and_invalid_histories_are_distinguished() {
     let created = Act::Create { done: true };
     let existed = Act::Create { done: false };
     let dropped = Act::Drop { done: true };

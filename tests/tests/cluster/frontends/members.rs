@@ -13,7 +13,7 @@ pub(crate) fn at(node: &Node) -> Sql {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_frontend_takes_any_statement() -> Outcome {
+async fn any_frontend_accepts_any_statement() -> Outcome {
     let cluster = Cluster::builder().frontends(3).backends(2).brokers(1).start().await?;
     let frontends: Vec<&Node> = cluster.of("fe-").collect();
     for (n, node) in frontends.iter().enumerate() {
@@ -109,7 +109,7 @@ async fn the_session_goes_along(node: &Node) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn frontends_come_and_go_and_strangers_are_refused_by_name() -> Outcome {
+async fn frontends_join_and_leave_and_unregistered_ones_are_rejected() -> Outcome {
     let cluster = Cluster::builder().frontends(4).backends(1).brokers(0).strangers().start().await?;
     let [first, second, third, fourth] = ["fe-1", "fe-2", "fe-3", "fe-4"].map(|name| cluster.node(name));
     eventually("the first leads", READY_LIMIT, || async { at(first).query("SHOW DATABASES").await }).await?;
@@ -181,7 +181,7 @@ async fn a_frontend_of_another_cluster_is_refused_by_name() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn five_frontends_live_through_the_loss_of_two_and_wait_without_a_majority() -> Outcome {
+async fn five_frontends_survive_two_failures_and_wait_without_a_majority() -> Outcome {
     let cluster = Cluster::builder().frontends(5).backends(1).brokers(0).start().await?;
     let first = cluster.leader().await?;
     first.kill();

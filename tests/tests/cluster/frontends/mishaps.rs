@@ -23,7 +23,7 @@ fn copy(from: &Path, to: &Path) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_and_a_living_follower_are_dropped_at_once() -> Outcome {
+async fn a_dead_and_a_live_follower_are_dropped_concurrently() -> Outcome {
     let cluster = three().await?;
     let leader = cluster.leader().await?;
     let away: Vec<&Node> = cluster.of("fe-").filter(|node| node.name != leader.name).collect();
@@ -45,7 +45,7 @@ async fn a_dead_and_a_living_follower_are_dropped_at_once() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_whose_log_is_gone_stops_and_harms_nobody() -> Outcome {
+async fn a_follower_that_lost_its_log_stops_without_affecting_the_cluster() -> Outcome {
     let cluster = three().await?;
     let node = follower(&cluster).await?;
     cluster.sql().run("CREATE DATABASE d").await?;
@@ -113,7 +113,7 @@ fn init(node: &Node) -> anyhow::Result<(bool, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frontend_that_lost_its_disk_begins_no_cluster_unless_told_to() -> Outcome {
+async fn a_frontend_that_lost_its_disk_bootstraps_no_cluster_without_init() -> Outcome {
     let cluster = Cluster::builder().backends(0).brokers(0).start().await?;
     let node = cluster.frontend();
     cluster.sql().run("CREATE DATABASE d").await?;
@@ -152,7 +152,7 @@ async fn a_frontend_that_lost_its_disk_begins_no_cluster_unless_told_to() -> Out
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_that_reads_what_is_here_sees_its_own_changes() -> Outcome {
+async fn a_session_with_local_reads_sees_its_own_changes() -> Outcome {
     let cluster = three().await?;
     let mut sql = at(follower(&cluster).await?);
     sql.run("SET enable_strong_consistency_read = 0").await?;
@@ -166,7 +166,7 @@ async fn a_session_that_reads_what_is_here_sees_its_own_changes() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_login_that_names_a_database_hears_that_nobody_leads() -> Outcome {
+async fn a_login_with_a_database_reports_the_missing_leader() -> Outcome {
     let cluster = three().await?;
     let last = follower(&cluster).await?;
     cluster.sql().run("CREATE DATABASE d").await?;

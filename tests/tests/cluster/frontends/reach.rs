@@ -59,7 +59,7 @@ async fn until_it_has(node: &Node, database: &'static str) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_not_reached_does_not_take_the_lead() -> Outcome {
+async fn an_unreachable_frontend_does_not_become_leader() -> Outcome {
     let (network, cluster) = three().await?;
     let (_, lonely) = leader_and_follower(&cluster).await?;
     let stood = said(lonely, STANDS)?;
@@ -81,7 +81,7 @@ async fn who_is_not_reached_does_not_take_the_lead() -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_was_cut_off_or_frozen_for_long_comes_back_without_an_election() -> Outcome {
+async fn a_long_partitioned_or_frozen_follower_rejoins_without_an_election() -> Outcome {
     let (network, cluster) = three().await?;
     let (leader, away) = leader_and_follower(&cluster).await?;
     let stood = said(away, STANDS)?;
@@ -109,7 +109,7 @@ async fn who_was_cut_off_or_frozen_for_long_comes_back_without_an_election() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_the_others_do_not_reach_goes_on() -> Outcome {
+async fn a_leader_with_blocked_inbound_calls_keeps_leading() -> Outcome {
     let (network, cluster) = three().await?;
     let (leader, follower) = leader_and_follower(&cluster).await?;
     network.cut_inwards(&leader.name);
@@ -155,7 +155,7 @@ async fn until_ready(node: &Node) -> Outcome {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_hears_no_leader_or_leads_without_a_majority_is_not_ready() -> Outcome {
+async fn a_frontend_without_a_leader_or_a_majority_is_not_ready() -> Outcome {
     let (network, cluster) = three().await?;
     let (leader, follower) = leader_and_follower(&cluster).await?;
     until_ready(leader).await?;

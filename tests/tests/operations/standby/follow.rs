@@ -230,7 +230,7 @@ async fn a_source_database_that_is_created_again_does_not_overwrite_the_standby(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_follows_a_moved_frontend_but_not_one_that_went_back() -> Outcome {
+async fn a_standby_follows_a_moved_frontend_but_not_a_rolled_back_one() -> Outcome {
     let pair = Pair::local().await?;
     let mut follower = pair.follow(&[])?;
     pair.next_pass().await?;
@@ -260,7 +260,7 @@ async fn a_standby_follows_a_moved_frontend_but_not_one_that_went_back() -> Outc
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_cutover_does_not_open_a_target_that_went_back() -> Outcome {
+async fn a_repeated_cutover_does_not_open_a_rolled_back_target() -> Outcome {
     let pair = Pair::local().await?;
     let mut follower = pair.follow(&[])?;
     pair.next_pass().await?;

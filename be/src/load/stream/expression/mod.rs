@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn expressions_give_what_mysql_gives() {
+    fn expressions_match_mysql() {
         for (text, wanted) in [
             ("a * 2 + 1", "15"),
             ("a-1", "6"),
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_computed_is_a_problem_of_the_row() {
+    fn evaluation_errors_reject_the_row() {
         for (text, problem) in [
             ("b * 2", "'x y' is no number"),
             ("if(b, 1, 2)", "'x y' is no number"),
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_is_refused_by_name() {
+    fn invalid_expressions_are_rejected_with_a_reason() {
         for (text, part) in [
             ("", "a name expected at its end"),
             ("a +", "a name expected at its end"),

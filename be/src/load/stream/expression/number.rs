@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_stay_exact_while_they_can() {
+    fn decimals_stay_exact_where_possible() {
         use Operation::{Add, Divide, DivideWhole, Multiply, Remainder, Subtract};
         for (left, operation, right, wanted) in [
             ("0.1", Add, "0.2", "0.3"),

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_do_not_fit_are_counted_and_explained() {
+    fn invalid_rows_are_counted_and_explained() {
         let text = "{\"id\": 1.5}\n{\"id\": 1\n[1]\n{\"name\": \"x\"}\n{\"id\": 2, \"name\": \"123456789012345678901\"}\n{\"id\": 3}\n";
         let (rows, total, reasons) = load(&[], text).unwrap();
         assert_eq!((rows, total), (vec!["3/none".to_owned()], 6));

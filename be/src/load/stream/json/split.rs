@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_without_end_is_refused() {
+    fn an_unterminated_document_is_rejected() {
         let mut splitter = Splitter::new(Frame::Whole);
         splitter.feed(&vec![b' '; LINE_BYTES + 1]);
         assert!(splitter.next_document().unwrap_err().message().contains("longer than"));
@@ -274,7 +274,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn chunks_do_not_matter(text in "[\\[\\]{}\",\\\\a \n]{0,40}", chunk in 1_usize..9) {
+        fn chunk_boundaries_do_not_change_the_result(text in "[\\[\\]{}\",\\\\a \n]{0,40}", chunk in 1_usize..9) {
             for frame in [Frame::Lines, Frame::Elements, Frame::Whole] {
                 prop_assert_eq!(split(frame, &text, chunk).ok(), split(frame, &text, 1_000).ok());
             }

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_path_is_refused() {
+    fn invalid_paths_are_rejected() {
         for text in ["", "a.b", "$..a", "$.", "$[", "$[x]", "$a"] {
             assert!(Path::parse(text).unwrap_err().message().contains("is no JSON path"), "{text}");
         }

@@ -264,7 +264,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn values_keep_their_digits_and_lose_their_escapes() {
+    fn numbers_keep_their_digits_and_strings_are_unescaped() {
         let found =
             members(r#" {"a": 1.50, "b":"x\n\u00e9\ud83d\ude00\/", "c": [1, {"d": "]"}], "é": null, "t":true} "#);
         let found: Vec<(String, Value<'_>)> =
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_json_is_refused() {
+    fn invalid_json_is_rejected() {
         for text in
             ["", "nul", "01", "1.", "+1", "1e", "\"a", "\"\\x\"", "\"\\u12\"", "{\"a\":1]", "[", "1 2", "\"\n\""]
         {
@@ -337,13 +337,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_document_reads_as_the_library_says(json in any_json(), pretty in any::<bool>()) {
+        fn parsing_matches_serde_json(json in any_json(), pretty in any::<bool>()) {
             let text = if pretty { serde_json::to_string_pretty(&json).unwrap() } else { json.to_string() };
             prop_assert!(same(&document(&text).unwrap(), &json), "{text}");
         }
 
         #[test]
-        fn no_text_panics(text in "[\\[\\]{}\",:\\\\u0-9ad. é-]{0,30}") {
+        fn arbitrary_input_does_not_panic(text in "[\\[\\]{}\",:\\\\u0-9ad. é-]{0,30}") {
             let _ = (document(&text), members(&text), elements(&text));
         }
     }

@@ -172,7 +172,7 @@ async fn renewing(place: &Place, repository: RepositoryId, job: JobId, listener:
 }
 
 #[tokio::test]
-async fn keys_that_expire_under_a_task_end_no_job_that_has_new_ones() {
+async fn expired_credentials_do_not_fail_a_job_that_has_new_ones() {
     let place = Place::new().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -215,7 +215,7 @@ async fn a_label_that_another_cluster_took_meanwhile_ends_the_job_and_leaves_the
 }
 
 #[tokio::test]
-async fn a_leader_writes_down_how_long_a_job_ran_and_the_next_one_goes_on_from_there() {
+async fn elapsed_time_is_recorded_and_resumed_by_the_next_leader() {
     let place = Place::new().await;
     let (table, partition) = place.meta.view(|state| {
         let table = state.databases[&place.db].tables.values().next().unwrap();
@@ -257,7 +257,7 @@ async fn a_leader_writes_down_how_long_a_job_ran_and_the_next_one_goes_on_from_t
 }
 
 #[tokio::test]
-async fn what_no_restore_could_read_is_seen_before_anything_is_made() {
+async fn oversized_metadata_fails_the_job_before_any_work() {
     let place = Place::new().await;
     let table = place.meta.view(|state| state.databases[&place.db].tables.values().next().unwrap().id);
     // The table's only partition gets the same long name.
@@ -292,7 +292,7 @@ async fn a_cancelled_job_is_cleaned_by_the_next_leader() {
 }
 
 #[tokio::test]
-async fn what_came_late_into_the_repository_is_removed_when_the_time_has_come() {
+async fn the_sweep_removes_late_writes() {
     let place = Place::new().await;
     let job = place.submit("s").await;
     let error = JobError { kind: "CANCELLED".to_owned(), message: "user cancelled".to_owned() };

@@ -73,7 +73,7 @@ mod tests {
     use coffer_fe_meta::fixtures::{database, table};
 
     #[test]
-    fn only_what_is_chosen_and_on_its_way_is_awaited() {
+    fn only_unpublished_loads_of_chosen_partitions_are_awaited() {
         let mut database = database(vec![table("a", &["p1", "p2"]), table("b", &["q"])]);
         let all = Chosen::new();
         assert!(committed(&database, &all).is_empty());

@@ -121,14 +121,14 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_an_empty_list() {
+    fn selecting_everything_gives_an_empty_list() {
         assert_eq!(choice(Objects::All), Ok(String::new()));
         let (_, warnings) = choose(&database(Vec::new()), &Objects::All).unwrap();
         assert_eq!(warnings, ["database 'd' is empty, and so is its backup"]);
     }
 
     #[test]
-    fn all_of_a_kind_go_with_what_is_named() {
+    fn all_tables_or_views_combine_with_named_objects() {
         let kinds = |tables, views, named| choice(Objects::OnKinds { tables, views, named });
         assert_eq!(kinds(true, false, vec![named("b", &["p1"])]), Ok("b[\"p1\"] a[]".to_owned()));
         assert_eq!(kinds(false, false, vec![named("b", &[])]), Ok("b[]".to_owned()));
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_exclude_nothing_are_told() {
+    fn unknown_excluded_names_give_warnings() {
         let database = database(vec![table("b", &["p1", "p2"]), table("a", &["q"])]);
         let excluded = Objects::Exclude(vec![named("x", &[]), named("b", &["p1", "p9"])]);
         let (_, warnings) = choose(&database, &excluded).unwrap();

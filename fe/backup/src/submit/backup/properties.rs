@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn known_properties_are_taken_in_any_case() {
+    fn known_properties_are_case_insensitive() {
         let options = |timeout_s, metadata_only| Ok(BackupOptions { timeout_s, metadata_only, incremental: false });
         assert_eq!(read(&[]), options(86_400, false));
         assert_eq!(read(&[("TYPE", "FULL"), ("Timeout", "600"), ("content", "All")]), options(600, false));
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_refused_with_the_known_texts() {
+    fn invalid_properties_are_rejected_with_the_expected_messages() {
         for (key, value, text) in [
             ("type", "x", "Invalid backup job type: x"),
             ("timeout", "599", "timeout must be at least 10 min"),

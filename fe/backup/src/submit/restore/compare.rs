@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_that_go_are_not_in_the_way() {
+    fn partitions_to_be_dropped_do_not_conflict() {
         let existing = table("b", &["p1", "p2"]);
         let mut wanted = table_meta(&existing);
         wanted.partitions[1].name = "p3".to_owned();

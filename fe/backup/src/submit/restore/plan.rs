@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_joins_a_table_is_as_safe_as_the_others() {
+    fn an_added_partition_gets_the_replica_count_of_its_table() {
         let mut here = table("b", &["p1"]);
         here.partitions.values_mut().for_each(|partition| partition.replication_num = 2);
         here.properties.insert(REPLICATION_NUM.to_owned(), "2".to_owned());
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn colocation_goes_and_dynamic_partitions_sleep() {
+    fn colocation_is_removed_and_dynamic_partitions_are_disabled() {
         let mut old = table("b", &["p1"]);
         for (key, value) in [(COLOCATE_WITH, "g"), (DYNAMIC_ENABLE, "true"), ("dynamic_partition.end", "3")] {
             old.properties.insert(key.to_owned(), value.to_owned());
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_table_is_replaced_when_that_is_asked_for_and_anything_only_by_force() {
+    fn atomic_restore_replaces_a_table_and_an_incompatible_one_needs_force() {
         let old = table("b", &["p1"]);
         let mut here = table("b", &["p1", "p2"]);
         let with = |overwrite| Options { overwrite, ..PLAIN };
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_backed_up_without_rows_comes_back_empty() {
+    fn a_metadata_only_backup_restores_empty_tables() {
         let selected =
             vec![Selected { table: table_meta(&table("b", &["p1"])), name: "b".to_owned(), without_rows: true }];
         let mut places = Places::new([(BackendId(1), 0)]);
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_of_a_group_lie_together_whether_or_not_they_stay_in_it() {
+    fn tables_of_a_group_are_colocated_even_if_they_leave_it() {
         let member = |name: &str| {
             let mut table = table_meta(&table(name, &["p1", "p2"]));
             table.properties.insert(COLOCATE_WITH.to_owned(), "g".to_owned());
@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_to_come_get_replicas_as_restored_ones_do() {
+    fn future_partitions_get_the_same_replica_count_as_restored_ones() {
         let with = |n: u32| {
             BTreeMap::from([
                 (REPLICATION_NUM.to_owned(), n.to_string()),

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn known_properties_are_taken() {
+    fn known_properties_are_accepted() {
         let plain = with(&[]).unwrap();
         assert_eq!((plain.replicas, plain.reserve_dynamic, plain.timeout_s), (Replicas::AsBackedUp, false, 86_400));
         assert_eq!(with(&[("replication_num", "2")]).unwrap().replicas, Replicas::Number(2));
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_refused_with_the_known_texts() {
+    fn invalid_properties_are_rejected_with_the_expected_messages() {
         for (key, value, text) in [
             ("replication_num", "0", "Invalid replication_num value: 0"),
             ("replication_num", "x", "Invalid replication_num value: x"),

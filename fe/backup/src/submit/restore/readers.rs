@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_part_is_shared_in_runs() {
+    fn a_single_part_is_split_into_contiguous_runs() {
         let readers = readers(1);
         assert!(readers.is_sorted() && readers.iter().filter(|backend| **backend == 1).count() <= 6, "{readers:?}");
     }

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn all_some_or_all_but_some() {
+    fn selects_all_named_or_all_but_excluded_tables() {
         assert_eq!(choice(Objects::All), Ok("a=a(a) b=b(p1,p2)".to_owned()));
         let on = vec![named("b", &["P2"], Some("copy")), named("a", &[], None)];
         assert_eq!(choice(Objects::On(on)), Ok("copy=b(p2) a=a(a)".to_owned()));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_snapshot_does_not_have_is_named() {
+    fn errors_name_objects_missing_from_the_snapshot() {
         let error = |table, partitions| choice(Objects::On(vec![named(table, partitions, None)])).unwrap_err();
         assert_eq!(error("x", &[]), "Table x does not exist in snapshot s");
         assert_eq!(error("b", &["p9"]), "Partition p9 of table b does not exist in snapshot s");

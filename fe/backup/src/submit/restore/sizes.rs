@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn every_backend_gets_the_tablets_that_it_will_hold() {
+    fn a_backends_share_is_the_size_of_its_replicas() {
         let targets = targets();
         let size = |bytes| Size { bytes, files: 1 };
         let sources = targets[0].sources.iter().map(|(_, source)| source.0);
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_backends_keep_free_is_no_room() {
+    fn reserved_disk_space_does_not_count_as_free() {
         let disk =
             |available_bytes, room_bytes, usable| Disk { available_bytes, room_bytes, usable, ..Disk::default() };
         assert_eq!(room(&[disk(100, Some(60), true), disk(50, None, true), disk(70, Some(70), false)]), 110);

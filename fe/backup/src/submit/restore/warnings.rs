@@ -233,7 +233,7 @@ mod tests {
     use coffer_fe_meta::catalog::view::View;
 
     #[test]
-    fn a_view_whose_tables_are_others_or_missing_is_told() {
+    fn warns_about_views_with_renamed_or_missing_tables() {
         let view = |query: &str| {
             let view = View {
                 id: TableId(0),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn dynamic_partitions_are_on_without_a_word() {
+    fn dynamic_partitions_are_enabled_by_default() {
         let of = |key: &str, value: &str| is_dynamic(&BTreeMap::from([(key.to_owned(), value.to_owned())]));
         assert!(of(DYNAMIC_START, "-3") && of(DYNAMIC_ENABLE, "TRUE"));
         assert!(!of(DYNAMIC_ENABLE, "false") && !of(COLOCATE_WITH, "g"));

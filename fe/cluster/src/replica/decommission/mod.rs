@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn failures_make_a_round_wait_longer_and_a_backend_that_nothing_refers_to_leaves() {
+    async fn failed_rounds_back_off_and_an_unreferenced_backend_is_removed() {
         let (replicas, meta) = disconnected().await.unwrap();
         let (mut drain, now) = (Drain::new(replicas), Instant::now());
         let key = Key::Table(TableId(1));

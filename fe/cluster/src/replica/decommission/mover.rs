@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_load_that_stays_open_is_not_waited_for_for_ever_and_cancel_ends_a_round() {
+    async fn the_wait_for_an_open_load_times_out_and_cancel_ends_a_round() {
         let (replicas, meta) = disconnected().await.unwrap();
         let backend = decommission(&meta, true).await;
         let moves = moves(&meta, backend).await;
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_committed_does_not_hold_up_the_replacement_of_what_is_lost() {
+    async fn an_unpublished_load_does_not_block_replacing_a_lost_replica() {
         let (replicas, meta) = disconnected().await.unwrap();
         let backend = meta.view(|state| *state.backends.keys().next().unwrap());
         meta.propose(Command::DropBackends { backends: vec![backend] }).await.unwrap();

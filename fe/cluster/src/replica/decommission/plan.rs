@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_move_is_told_apart() {
+    fn tablets_without_a_source_or_a_target_are_reported_separately() {
         let state = state(at_version(fixtures::table(&[(1, &[10])], &[1, 2]), 5));
         let found = planned(&state, &ids([2]));
         assert!(found.rounds.is_empty() && found.homeless == BTreeSet::from([TabletId(10)]));
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_replicas_that_leave_one_goes_at_a_time() {
+    fn two_leaving_replicas_move_one_at_a_time() {
         let mut state = state(at_version(fixtures::table(&[(1, &[10])], &[1, 2]), 5));
         state.backends.get_mut(&BackendId(2)).unwrap().decommissioned = true;
         let found = planned(&state, &ids([3, 4]));
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_is_made_anew_from_what_is_committed() {
+    fn a_lost_replica_is_recreated_at_the_committed_version() {
         let mut table = at_version(fixtures::table(&[(1, &[10])], &[9, 1, 2]), 5);
         table.partitions.values_mut().for_each(|partition| partition.committed_version = 6);
         let state = state(table);
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_the_recycle_bin_moves_too() {
+    fn replicas_in_the_recycle_bin_move_too() {
         let mut state = state(at_version(fixtures::table(&[(1, &[10])], &[1]), 5));
         let database = state.databases.remove(&fixtures::DB).unwrap();
         state.bin.insert(1, BinEntry { what: Dropped::Database(database), dropped_ms: 0 });

@@ -91,7 +91,7 @@ fn only_finished_backups_with_rows_are_recorded() {
 }
 
 #[test]
-fn rules_5_refuse_incremental_backups_and_record_nothing() {
+fn feature_version_5_rejects_incremental_backups_and_records_nothing() {
     let mut sample = loaded();
     sample.state.rules = 5;
     let incremental = Command::CreateBackup(NewBackup { incremental: true, ..sample.new_backup() });

@@ -28,7 +28,7 @@ fn commit(sample: &mut Sample, label: &str) -> Command {
 }
 
 #[test]
-fn no_import_of_an_export_issues_the_ids_of_another() {
+fn two_imports_of_one_export_issue_different_ids() {
     let export = Sample::new().state;
     let imported = |from: &State, now_ms| {
         let mut state = from.clone();
@@ -75,7 +75,7 @@ fn snapshots_from_before_the_upgrade_are_inherited_and_later_ones_recorded() {
 }
 
 #[test]
-fn a_partition_takes_no_commit_until_its_version_is_settled_once() {
+fn a_partition_rejects_commits_until_its_version_is_settled_once() {
     let mut sample = Sample::new();
     begin_epoch(&mut sample.state, NOW_MS);
     let (load, partition) = (commit(&mut sample, "a"), sample.partition("p1"));

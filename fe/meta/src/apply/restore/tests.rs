@@ -96,7 +96,7 @@ fn one_entry_switches_all_tables() {
 }
 
 #[test]
-fn steps_have_an_order_and_late_ones_change_nothing() {
+fn steps_are_ordered_and_stale_ones_change_nothing() {
     let mut sample = Sample::new();
     let wanted = target(&sample, "copy", None);
     let job = start(&mut sample, vec![wanted]);
@@ -119,7 +119,7 @@ fn steps_have_an_order_and_late_ones_change_nothing() {
 }
 
 #[test]
-fn impossible_restores_are_named() {
+fn invalid_restores_are_rejected_with_a_reason() {
     let mut sample = Sample::new();
     let copy = target(&sample, "copy", None);
     let create = |targets: Vec<RestoreTarget>| Command::CreateRestore(new(&Sample::new(), targets));
@@ -149,7 +149,7 @@ fn impossible_restores_are_named() {
 }
 
 #[test]
-fn what_a_restore_will_change_is_left_alone_meanwhile() {
+fn restore_targets_cannot_be_changed_during_the_restore() {
     let mut sample = Sample::new();
     let targets = vec![target(&sample, "t", Some(sample.table)), target(&sample, "copy", None)];
     start(&mut sample, targets);
@@ -191,7 +191,7 @@ fn only_p1(mut target: RestoreTarget) -> RestoreTarget {
 }
 
 #[test]
-fn an_atomic_restore_takes_the_place_of_the_table_as_a_whole() {
+fn an_atomic_restore_replaces_the_whole_table() {
     let mut sample = Sample::new();
     let old = sample.table;
     let wanted = RestoreTarget { replaces: Some(old), ..only_p1(target(&sample, "t", None)) };
@@ -217,7 +217,7 @@ fn an_atomic_restore_takes_the_place_of_the_table_as_a_whole() {
 }
 
 #[test]
-fn cleaning_drops_what_the_restore_does_not_have() {
+fn cleaning_drops_objects_that_are_not_in_the_restore() {
     let mut sample = Sample::new();
     let other = sample.new_table("other");
     let other = TableId(sample.create(&Command::CreateTable(other)));
@@ -239,7 +239,7 @@ fn cleaning_drops_what_the_restore_does_not_have() {
 }
 
 #[test]
-fn views_come_with_the_switch() {
+fn views_are_created_by_the_switch() {
     let mut sample = Sample::new();
     let view = |name: &str, query: &str| View {
         id: TableId(0),
@@ -310,7 +310,7 @@ fn loads_into_overwritten_partitions_wait_unless_they_are_allowed() {
 }
 
 #[test]
-fn in_commit_nothing_is_loaded_into_what_the_switch_takes_away() {
+fn in_commit_loads_into_replaced_objects_are_rejected() {
     for atomic in [false, true] {
         let mut sample = Sample::new();
         let other = sample.new_table("other");
@@ -373,7 +373,7 @@ fn in_commit_nothing_is_loaded_into_what_the_switch_takes_away() {
 }
 
 #[test]
-fn a_load_that_lacks_backends_goes_to_the_recycle_bin_and_back_and_holds_up_nothing_meanwhile() {
+fn an_unpublished_load_survives_the_recycle_bin_and_blocks_nothing() {
     for atomic in [false, true] {
         let mut sample = Sample::new();
         let (db, table, p1, p2) = (sample.db, sample.table, sample.partition("p1"), sample.partition("p2"));
@@ -433,7 +433,7 @@ fn a_load_that_lacks_backends_goes_to_the_recycle_bin_and_back_and_holds_up_noth
 }
 
 #[test]
-fn restores_one_after_the_other_keep_what_was_there_before_the_first() {
+fn repeated_restores_keep_the_original_table_in_the_bin() {
     let mut sample = Sample::new();
     let original = sample.partition("p1");
     for _ in 0..6 {
@@ -449,7 +449,7 @@ fn restores_one_after_the_other_keep_what_was_there_before_the_first() {
 
 /// This behaviour applies during a rolling upgrade, until all frontends are upgraded.
 #[test]
-fn under_earlier_rules_the_recycle_bin_is_what_earlier_builds_made_of_it() {
+fn earlier_feature_versions_keep_the_legacy_recycle_bin() {
     let mut sample = Sample::new();
     sample.state.rules = 0;
     let mut replaced = Vec::new();
@@ -519,7 +519,7 @@ fn a_table_that_was_changed_meanwhile_is_not_switched() {
 }
 
 #[test]
-fn replicas_of_a_lost_backend_move_or_are_done_without_but_never_the_last() {
+fn replicas_of_a_lost_backend_are_moved_or_dropped_but_never_the_last() {
     let mut sample = Sample::new();
     let wanted = target(&sample, "copy", None);
     let job = start(&mut sample, vec![wanted]);
@@ -572,7 +572,7 @@ fn a_restore_of_more_tablets_than_a_job_may_have_is_refused() {
 }
 
 #[test]
-fn of_backups_and_restores_together_the_last_ones_are_remembered() {
+fn backups_and_restores_share_one_history_limit() {
     let mut sample = Sample::new();
     let run = |number: usize| {
         let job = if number.is_multiple_of(2) { sample.backup() } else { start(&mut sample, Vec::new()) };
@@ -668,7 +668,7 @@ fn mirror_pass(sample: &mut Sample) -> bool {
 }
 
 #[test]
-fn a_standby_erases_only_what_an_earlier_pass_gave_it() {
+fn a_standby_erases_only_data_from_an_earlier_pass() {
     for (rules, keeps) in [(feature_version::ADOPTION, false), (feature_version::RECOVERY, true)] {
         let mut sample = Sample::new();
         sample.state.rules = rules;

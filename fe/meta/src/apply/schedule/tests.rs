@@ -103,7 +103,7 @@ fn a_failed_submit_keeps_its_run_only_for_a_retry() {
 }
 
 #[test]
-fn a_rename_during_a_job_is_followed_and_empty_databases_are_skipped() {
+fn a_schedule_follows_a_rename_during_a_job_and_skips_empty_databases() {
     for database in [Some("db"), None] {
         let mut sample = scheduled(database);
         sample.ok(&Command::CreateDatabase { name: "empty".to_owned() });

@@ -107,7 +107,7 @@ fn writes(sample: &Sample, recycled: u64) -> Vec<Command> {
 }
 
 #[test]
-fn a_closed_database_refuses_every_write_until_it_is_opened() {
+fn a_read_only_or_standby_database_refuses_every_write_until_reopened() {
     for property in [READ_ONLY, STANDBY] {
         let mut sample = Sample::new();
         let recycled = sample.create(&Command::CreateTable(sample.new_table("old")));
@@ -140,7 +140,7 @@ fn open_loads_finish_and_backups_run_in_a_read_only_database() {
 }
 
 #[test]
-fn earlier_rules_neither_enforce_nor_accept_the_properties() {
+fn earlier_feature_versions_neither_enforce_nor_accept_the_properties() {
     let mut sample = Sample::new();
     sample.state.rules = feature_version::PROTECTION;
     let close = set(&sample, &[(READ_ONLY, "true")]);

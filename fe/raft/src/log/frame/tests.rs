@@ -83,7 +83,7 @@ fn a_later_part_of_a_torn_batch_alone_is_still_a_torn_tail() {
 }
 
 #[test]
-fn every_flipped_byte_of_what_was_acknowledged_is_damage_with_its_place() {
+fn a_flipped_byte_in_acknowledged_data_is_reported_with_its_offset() {
     let (file, ends) = sample();
     for at in HEAD_BYTES..file.len() {
         let mut broken = file.clone();
@@ -123,7 +123,7 @@ fn an_older_file_must_end_with_a_whole_batch() {
 }
 
 #[test]
-fn records_with_a_wrong_length_or_kind_are_named() {
+fn records_with_a_wrong_length_or_kind_are_reported() {
     let mut one = Batch::default();
     assert!(one.is_empty());
     let offset = one.add(Kind::Truncate, (&7_u64.to_le_bytes(), b""));
